@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 fn main() {
-    // Cargo's variable `PROFILE` knows only `debug` and `release`. The directory is `TARGET/PROFILE/build/PACKAGE/out`.
+    // Cargo's variable `PROFILE` knows only `debug` and `release`. The directory is `TARGET/PROFILE/build/PACKAGE/HASH/out`.
     let out = PathBuf::from(std::env::var_os("OUT_DIR").unwrap_or_default());
     let directory = out.iter().rev().skip_while(|name| *name != "build").nth(1);
     let profile = match directory.and_then(|name| name.to_str()) {

@@ -116,8 +116,8 @@ pub(crate) fn seeds() -> Vec<Vec<u8>> {
 /// Attaches, stages a journal file, switches to it, changes it in every way, and reads it over another connection.
 fn leader() -> Vec<u8> {
     let (replica, _) = service(&SimDisk::new(1)).fence(SHARD, 0).expect("an empty disk");
-    let id = postcard::to_allocvec(&replica).expect("a number");
-    let name = postcard::to_allocvec(&thetis_journal::SealedFile::name_of(1)).expect("a text");
+    let id = postcard::to_vec(&replica).expect("a number");
+    let name = postcard::to_vec(&thetis_journal::SealedFile::name_of(1)).expect("a text");
     let requests = [
         [hex("01 02 07 01 05"), id].concat(),
         hex("02 01 8040 00 10"),

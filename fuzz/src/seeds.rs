@@ -46,7 +46,8 @@ fn ledger() -> Vec<Vec<u8>> {
 
 pub(crate) fn hex(text: &str) -> Vec<u8> {
     let digits: Vec<u8> = text.bytes().filter(u8::is_ascii_hexdigit).collect();
-    let pairs = digits.chunks_exact(2).map(|pair| str::from_utf8(pair).expect("hex digits"));
+    let pairs =
+        digits.as_chunks::<2>().0.iter().map(|pair| str::from_utf8(pair).expect("hex digits"));
     pairs.map(|pair| u8::from_str_radix(pair, 16).expect("hex digits")).collect()
 }
 

@@ -1,5 +1,4 @@
 //! `thetis apply`, `thetis export` and the setting `apply.file`, with the file of the manual.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::fs;
 

@@ -1,5 +1,4 @@
 //! The audit trail of a node with all listeners, and the mode of its file with password hashes.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 mod pulsar;
 

@@ -1,5 +1,4 @@
 //! Forming a cluster as orchestrators do it: the same seeds on all nodes, any order of starts, lost disks, and probes.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::fs::{self};
 use std::io::Read as _;

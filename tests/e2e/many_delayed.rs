@@ -3,7 +3,6 @@
 //! and how fast the delayed ones come.
 
 #![expect(clippy::disallowed_methods, reason = "what is measured is time")]
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::io::{BufReader, Read as _, Write as _};
 use std::net::TcpStream;

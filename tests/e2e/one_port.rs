@@ -1,5 +1,4 @@
 //! A cluster with all protocols needs one port between its nodes, and a shared secret keeps strangers out of it.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::collections::BTreeSet;
 use std::fs;

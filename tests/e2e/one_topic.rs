@@ -1,5 +1,4 @@
 //! One topic through Kafka, Pulsar, the text protocol and the library, and one filter of transactions for all of them.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::time::Duration;
 

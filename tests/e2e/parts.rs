@@ -4,8 +4,6 @@
 //! In each cell, all acknowledged records are served, or a refusal or a fault names the part. No offset gets a second
 //! record. Once the right part is back, all records are served, so nothing was deleted.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
-
 mod embedded;
 mod nodes;
 

@@ -1,5 +1,4 @@
 //! Pulsar's admin API and its policies, on one node and asked at one node of three. The cases are in `pulsar_admin.py`.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::fs;
 

@@ -1,8 +1,6 @@
 //! Nodes whose metadata is from a backup (docs/operations/copies.md). `parts` checks their records, and the library's tests
 //! have the details.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
-
 use std::fs;
 use std::path::Path;
 

@@ -1,5 +1,4 @@
 //! Changing the secret and turning on TLS, node by node. `upgrade.py` has the Kafka and Pulsar clients.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,4 @@
 //! Three nodes in the racks a, b and c: records stay in the rack of their client (docs/operations/zones.md).
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;

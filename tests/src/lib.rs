@@ -65,8 +65,8 @@ pub fn target() -> std::path::PathBuf {
 #[must_use]
 pub fn profile_directory() -> std::path::PathBuf {
     let test = std::env::current_exe().expect("a process knows its own path");
-    // The test runs from `<target>/<profile>/deps`.
-    test.ancestors().nth(2).expect("a test is built into a target directory").to_owned()
+    // The test runs from `<target>/<profile>/build/<package>/<hash>/out`.
+    test.ancestors().nth(5).expect("a test is built into a target directory").to_owned()
 }
 
 /// A program under `.tools`, where `cargo xtask install` puts what the tests need, or the one that the

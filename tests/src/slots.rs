@@ -38,7 +38,7 @@ impl Drop for Weight {
 
 /// `None` in a benchmark, which uses this crate's servers too.
 fn directory() -> Option<PathBuf> {
-    let is_test = std::env::current_exe().ok()?.parent()?.ends_with("deps");
+    let is_test = std::env::current_exe().ok()?.parent()?.ends_with("out");
     // One for each user: root's files would keep out the others.
     let user = rustix::process::getuid().as_raw();
     is_test.then(|| crate::target().join(format!("test-slots-{user}")))

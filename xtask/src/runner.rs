@@ -212,7 +212,7 @@ fn cause<'a>(lines: &'a [&'a str]) -> &'a [&'a str] {
 
 /// `target/debug/test-logs/PACKAGE/TARGET/NAME.log`, in a directory that exists.
 fn log_path(test: &Test<'_>) -> Result<PathBuf> {
-    let profile = test.binary.executable.ancestors().nth(2);
+    let profile = test.binary.executable.ancestors().nth(5);
     let profile = profile.context("a test binary is outside the target directory")?;
     let directory = profile.join("test-logs").join(&test.binary.package).join(&test.binary.target);
     fs::create_dir_all(&directory)

@@ -472,6 +472,10 @@ fn uncertain(exit: Exit, why: &str) -> Failure {
 }
 
 /// For plain HTTP. Without a configuration, reqwest loads the system's certificates and fails where there are none.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum algorithms, but aws-lc takes minutes to build"
+)]
 pub(crate) fn trusting_nobody() -> ClientConfig {
     ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()

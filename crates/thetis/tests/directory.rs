@@ -156,7 +156,7 @@ fn the_examples_say_what_they_promise() {
     ] {
         let dir = tempfile::tempdir().unwrap();
         let test = std::env::current_exe().unwrap();
-        let program = test.ancestors().nth(2).unwrap().join("examples").join(name);
+        let program = test.ancestors().nth(5).unwrap().join("examples").join(name);
         let output = Command::new(&program).arg(dir.path()).output().unwrap();
         let told = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{name}: {told}");

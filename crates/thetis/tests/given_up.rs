@@ -5,22 +5,15 @@
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
 use thetis::{Flush, Offset, Options, Saves, Stream, Thetis};
 
-struct Idle;
-
-impl Wake for Idle {
-    fn wake(self: Arc<Self>) {}
-}
-
 /// Polls a future once, then drops it.
 fn poll_once<T>(future: impl Future<Output = T>) -> Poll<T> {
-    pin!(future).poll(&mut Context::from_waker(&Waker::from(Arc::new(Idle))))
+    pin!(future).poll(&mut Context::from_waker(Waker::noop()))
 }
 
 fn values(stream: &Stream) -> Vec<String> {

@@ -28,7 +28,7 @@ fn value(offset: u64) -> Vec<u8> {
 fn append_until_killed(dir: &Path, flush: Flush) {
     println!("\nacknowledged 0");
     let stream = open(dir, flush).stream("s").unwrap();
-    for offset in stream.end().0.. {
+    for offset in stream.end().0..u64::MAX {
         println!("acknowledged {}", stream.append(value(offset)).unwrap().range.end.0);
     }
 }

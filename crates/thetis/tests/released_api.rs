@@ -287,6 +287,7 @@ fn structs_are_built_from_the_same_fields() {
         ReaderInfo { name: String::new(), position: offset, saved: offset, unread: 3_u64 };
     let partition = RecoveredPartition { range, gaps: vec![range] };
     let topic = RecoveredTopic { name, partitions: vec![partition] };
+    #[expect(clippy::unneeded_wildcard_pattern, reason = "it shows that these fields exist")]
     let Recovered { objects: 0, bytes: 0, topics: _, unclaimed: _, damaged: _, .. } =
         (Recovered { topics: vec![topic], ..Default::default() })
     else {

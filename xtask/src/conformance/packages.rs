@@ -74,7 +74,7 @@ pub(super) fn python_package(
     }
     place(work, &target, |unfinished| {
         let environment = unfinished.join("environment");
-        command::run(Command::new("python3").args(["-m", "venv"]).arg(&environment))?;
+        command::run(crate::tools::python_command().args(["-m", "venv"]).arg(&environment))?;
         let pip = |act: &str| {
             let mut pip = Command::new(environment.join("bin/python"));
             pip.args(["-m", "pip", act, "--quiet", "--disable-pip-version-check"]);

@@ -293,7 +293,7 @@ impl Gate {
 
 fn take(open: &AtomicUsize, max: usize) -> bool {
     let more = |open| (open < max).then_some(open + 1);
-    open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
+    open.try_update(Ordering::Relaxed, Ordering::Relaxed, more).is_ok()
 }
 
 /// The place of a connected client.

@@ -358,6 +358,10 @@ fn trust(trusted: &[CertificateDer<'static>]) -> Result<Trust, Error> {
     Ok(Trust { usual, trusted: trusted.to_vec(), name_check: NameCheck::AlternativeNames })
 }
 
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum algorithms, but aws-lc takes minutes to build"
+)]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

@@ -91,7 +91,7 @@ impl Run<'_> {
         let total = total.min(self.args.records_max());
         let end_of = |first: u64| due.clamp(first + 1, first + self.values.len() as u64).min(total);
         let advance = |first| (first < total && now < time_max).then(|| end_of(first));
-        let first = self.next.fetch_update(Ordering::Relaxed, Ordering::Relaxed, advance).ok()?;
+        let first = self.next.try_update(Ordering::Relaxed, Ordering::Relaxed, advance).ok()?;
         Some(first..end_of(first))
     }
 

@@ -29,7 +29,7 @@ impl TopicHooks for Protocol {
 
     fn deleted(&self, deletion: &Deletion) -> Result<(), HookError> {
         let count = |left: u32| left.checked_sub(1);
-        if self.failures.fetch_update(Ordering::Relaxed, Ordering::Relaxed, count).is_ok() {
+        if self.failures.try_update(Ordering::Relaxed, Ordering::Relaxed, count).is_ok() {
             return Err("it is told to fail".into());
         }
         deletion.remove_by_stream(&Key::of("state").word("stream"))?;

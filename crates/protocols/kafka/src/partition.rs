@@ -217,7 +217,7 @@ impl Partition {
     pub(crate) fn may_tell_of_outdated(&self, now_ms: i64) -> bool {
         let is_due =
             |told: i64| (now_ms.saturating_sub(told) >= OUTDATED_TOLD_EVERY_MS).then_some(now_ms);
-        self.outdated_told_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_ok()
+        self.outdated_told_ms.try_update(Ordering::Relaxed, Ordering::Relaxed, is_due).is_ok()
     }
 
     /// Repeats [`Partition::try_append`] while there is no room for the batch, and while a batch in flight decides. A

@@ -60,7 +60,7 @@ impl Remote {
         target.client_id = format!("thetis-link-{name}");
         let own =
             [("tls_certificate", &secrets.tls_certificate[..]), ("tls_key", &secrets.tls_key)];
-        let own = Some(own).filter(|_| !secrets.tls_key.is_empty());
+        let own = (!secrets.tls_key.is_empty()).then_some(own);
         target.tls = match &definition.tls_authorities[..] {
             "" => None,
             SYSTEM_AUTHORITIES => Some(tls::client_of_system(own)?),

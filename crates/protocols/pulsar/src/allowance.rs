@@ -90,7 +90,7 @@ impl Allowance {
 
     fn within(&self, bytes: usize, max: usize) -> Option<Charge> {
         let more = |used: usize| Some(used + bytes).filter(|sum| *sum <= max);
-        self.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).ok()?;
+        self.used.try_update(Ordering::Relaxed, Ordering::Relaxed, more).ok()?;
         Some(Charge { used: self.used.clone(), bytes, in_account: account::Charge::default() })
     }
 

@@ -108,8 +108,11 @@ pub(crate) fn other_node(front: &Front, except: Option<&Urls>, turn: u64) -> Opt
 
 /// The node that is to create a topic at its first use, and then serves it. None if that is this one.
 fn creator_of(front: &Front, name: &TopicName) -> Option<Node> {
+    let view = front.catalog.view();
     // A node of 0.2.0 would create it anywhere.
-    let view = Some(front.catalog.view()).filter(|_| !front.topics.may_have_released_leaders())?;
+    if front.topics.may_have_released_leaders() {
+        return None;
+    }
     view.node_for(&name.stored(), |it| has_own_listeners(front, it)).cloned()
 }
 

@@ -528,7 +528,7 @@ fn entry_of(change: &Change<'_>) -> Append {
     let sealed = match postcard::to_slice(change, &mut [0; 1024]) {
         Ok(payload) => envelope.seal(payload),
         Err(_) => envelope
-            .seal(&postcard::to_allocvec(change).expect("numbers and text can always be written")),
+            .seal(&postcard::to_vec(change).expect("numbers and text can always be written")),
     };
     Append::bookkeeping(Entry::of_record(sealed, -1))
 }

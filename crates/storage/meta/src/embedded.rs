@@ -498,7 +498,7 @@ pub(crate) fn create_if_missing(directory: &Directory) -> Result<(), MetaError> 
     }
     // What an interrupted creation left.
     file.set_len(0).map_err(refuse_io)?;
-    let backend = FileBackend::new(file).map_err(|error| Fault::from(error).into_refusal())?;
+    let backend = FileBackend::new(file);
     let whole = Tables::open(Arc::new(backend), &Arc::default(), Some(Owner::Alone));
     let whole = whole.map_err(|fault| fault.at_opening(&path))?;
     // Renamed while it is held open, and so while nobody else can take it for a leftover.

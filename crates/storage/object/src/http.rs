@@ -48,6 +48,10 @@ impl Drop for ClientRuntime {
 }
 
 /// Must precede the building of any client.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum algorithms, but aws-lc takes minutes to build"
+)]
 pub(crate) fn install_cryptography() {
     // Fails where a provider is installed already, which is as good.
     let _installed = rustls::crypto::ring::default_provider().install_default();

@@ -18,7 +18,7 @@ use openraft::{Instant as _, Vote};
 use thetis_types::set_of;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::message::{Broken, Request};
+use crate::message::{Broken, Candidacy, Request};
 use crate::peers::probe_request;
 use crate::run::Run;
 use crate::types::{MemberId, Types};
@@ -163,7 +163,7 @@ async fn gather_pre_votes(run: &Run) {
             // The highest term, because a member whose term is behind learns that only from a real election.
             let request = VoteRequest::new(Vote::new(u64::MAX, run.member.0), run.log.last());
             let response: Result<Result<VoteResponse<Types>, Broken>, _> =
-                run.links.ask(voter, &Request::PreVote(request), Duration::MAX).await;
+                run.links.ask(voter, &Request::PreVote(request.into()), Duration::MAX).await;
             if matches!(response, Ok(Ok(response)) if response.vote_granted) {
                 return voter.0;
             }
@@ -192,7 +192,7 @@ async fn has_leader(run: &Run) -> Result<bool, Fatal<Types>> {
 /// Tells a member whether this one would vote for it. Changes nothing.
 pub(crate) async fn pre_vote(
     run: &Run,
-    rpc: VoteRequest<Types>,
+    rpc: Candidacy,
 ) -> Result<VoteResponse<Types>, RaftError<Types>> {
     let mut response = run.leader.raft.pre_vote(probe_request()).await?;
     response.vote_granted = rpc.vote > response.vote
@@ -204,12 +204,18 @@ pub(crate) async fn pre_vote(
 /// Has the library decide about a candidate, unless there is a working leader.
 pub(crate) async fn vote(
     run: &Run,
-    rpc: VoteRequest<Types>,
+    rpc: Candidacy,
 ) -> Result<VoteResponse<Types>, RaftError<Types>> {
     let raft = &run.leader.raft;
-    if !rpc.leadership_transfer && has_leader(run).await? {
+    if !rpc.is_transfer && has_leader(run).await? {
         return raft.pre_vote(probe_request()).await;
     }
-    // The flag only skips the library's own, much longer wait for the leader. No read relies on that wait.
-    raft.vote(VoteRequest { leadership_transfer: true, ..rpc }).await
+    // This only skips the library's own, much longer wait for the leader. No read relies on that wait.
+    let leadership_transfer_from = Some(last_vote(run).await?.0);
+    raft.vote(VoteRequest {
+        vote: rpc.vote,
+        last_log_id: rpc.last_log_id,
+        leadership_transfer_from,
+    })
+    .await
 }

@@ -22,7 +22,7 @@ impl Learners {
     }
 
     pub(crate) fn follow(&self, members: &StoredMembershipOf<Types>) {
-        *self.ids.lock() = set_of(members.membership().learner_ids());
+        *self.ids.lock() = set_of(members.membership().non_write_voter_ids());
     }
 
     /// Holds back a learner's response to a heartbeat that said nothing new; the library sends no further one meanwhile. If the

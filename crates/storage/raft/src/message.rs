@@ -18,9 +18,9 @@ pub(crate) enum Request {
     /// [`Appended`].
     Append(AppendEntriesRequest<Types>),
     /// `VoteResponse`.
-    Vote(VoteRequest<Types>),
+    Vote(Candidacy),
     /// `VoteResponse`.
-    PreVote(VoteRequest<Types>),
+    PreVote(Candidacy),
     /// `TransferLeaderResponse`.
     Transfer(TransferLeaderRequest<Types>),
     /// The next rows of a snapshot: `()`.
@@ -35,6 +35,22 @@ pub(crate) enum Request {
     Locate(MemberId),
     /// The same bytes. A member before 0.6.0 closes the connection.
     Echo(Bytes),
+}
+
+/// A request for a vote. The library's own has other bytes in each of its releases.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Candidacy {
+    pub(crate) vote: VoteOf<Types>,
+    pub(crate) last_log_id: Option<LogIdOf<Types>>,
+    /// Whether the leader has asked the candidate to take over.
+    pub(crate) is_transfer: bool,
+}
+
+impl From<VoteRequest<Types>> for Candidacy {
+    fn from(request: VoteRequest<Types>) -> Candidacy {
+        let VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
+        Candidacy { vote, last_log_id, is_transfer: leadership_transfer_from.is_some() }
+    }
 }
 
 /// What a member knows of addresses.

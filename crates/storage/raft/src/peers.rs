@@ -9,7 +9,7 @@ use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable}
 use openraft::impls::BasicNode;
 use openraft::network::{RPCOption, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::alias::{LogIdOf, SnapshotOf, VoteOf};
@@ -82,7 +82,7 @@ pub(crate) async fn probe(
     member: MemberId,
     at_most: Duration,
 ) -> io::Result<Result<Option<LogIdOf<Types>>, Broken>> {
-    let request = Request::PreVote(probe_request());
+    let request = Request::PreVote(probe_request().into());
     let response: Result<VoteResponse<Types>, Broken> =
         links.ask(member, &request, at_most).await?;
     Ok(response.map(|response| response.last_log_id))
@@ -120,7 +120,7 @@ impl RaftNetworkV2<Types> for Peer {
         &mut self,
         rpc: AppendEntriesRequest<Types>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+    ) -> Result<AppendResult<Types>, RPCError<Types>> {
         let Peers { links, reach, .. } = &self.shared;
         if reach.is_paused(rpc.vote.leader_id.term) {
             let error = io::Error::other("the leader has no majority, and lets the others elect");
@@ -137,7 +137,7 @@ impl RaftNetworkV2<Types> for Peer {
         if heartbeat.is_some() && heartbeat == before && answer.is_ok() {
             self.shared.learners.pause(self.member).await;
         }
-        Ok(answer.into())
+        Ok(answer.map_err(Into::into))
     }
 
     async fn vote(
@@ -145,7 +145,7 @@ impl RaftNetworkV2<Types> for Peer {
         rpc: VoteRequest<Types>,
         _: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.ask(&Request::Vote(rpc), ANSWER_MAX).await?)
+        Ok(self.ask(&Request::Vote(rpc.into()), ANSWER_MAX).await?)
     }
 
     async fn transfer_leader(

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use openraft::async_runtime::watch::WatchReceiver as _;
-use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, VoteResponse};
 use openraft::storage::Snapshot;
 use serde::Serialize;
 use thetis_meta::replica::Incoming;
@@ -17,7 +17,7 @@ use crate::elections;
 use crate::frame::{self, Hello, MESSAGE_BYTES_MAX, Verdict, Welcome};
 use crate::machine::SnapshotRows;
 use crate::message::{
-    Appended, Broken, Call, Failure, MemberLocation, MembersChange, Reply, Request,
+    Appended, Broken, Call, Candidacy, Failure, MemberLocation, MembersChange, Reply, Request,
 };
 use crate::peers::probe_request;
 use crate::run::Run;
@@ -137,17 +137,15 @@ async fn append(run: &Run, rpc: AppendEntriesRequest<Types>) -> Result<Appended,
     if run.diverges(&rpc).await {
         return Err("this member has applied entries that the leader lacks".to_owned());
     }
-    let prev = rpc.prev_log_id;
-    let last = rpc.entries.last().map(|entry| entry.log_id).or(prev);
     let appended = raft.append_entries(rpc).await.map_err(|error| error.to_string())?;
     if !is_deposed {
         run.reach.note_call();
     }
-    Ok(appended.into_stream_result(prev, last))
+    Ok(appended.map_err(Into::into))
 }
 
 /// Whether the library may decide about a candidate.
-fn supports(run: &Run, rpc: &VoteRequest<Types>) -> bool {
+fn supports(run: &Run, rpc: &Candidacy) -> bool {
     run.voting.admits(rpc.last_log_id) && !run.reach.shuns(MemberId(rpc.vote.leader_id.node_id))
 }
 

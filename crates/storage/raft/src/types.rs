@@ -99,7 +99,7 @@ impl Position {
 }
 
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("memory is all it takes")
+    postcard::to_vec(value).expect("memory is all it takes")
 }
 
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {

@@ -185,8 +185,7 @@ impl Stager<'_> {
             true => Floor { epoch: self.replicator.epoch, position },
             false => self.replicator.options.floors.quorum,
         };
-        let data =
-            postcard::to_allocvec(&Reclaimed { committed, files }).map_err(io::Error::other)?;
+        let data = postcard::to_vec(&Reclaimed { committed, files }).map_err(io::Error::other)?;
         wire::send(&mut &*self.stream, &Request::Ping, &Data::new(data))
     }
 

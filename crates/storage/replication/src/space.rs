@@ -79,7 +79,7 @@ impl Reporter {
             return Data::default();
         }
         self.report_at = now + REPORT_EVERY;
-        let report = self.measure(service, disk).and_then(|it| postcard::to_allocvec(&it).ok());
+        let report = self.measure(service, disk).and_then(|it| postcard::to_vec(&it).ok());
         report.map(Data::new).unwrap_or_default()
     }
 

@@ -72,7 +72,7 @@ impl StateFile<'_> {
     /// # Errors
     /// The disk failed. Either the old or the new file may then be present.
     pub(crate) fn write(&self, disk: &dyn Disk, fields: &impl Serialize) -> io::Result<()> {
-        let fields = postcard::to_allocvec(fields).map_err(io::Error::other)?;
+        let fields = postcard::to_vec(fields).map_err(io::Error::other)?;
         let mut head = [0; HEAD];
         head[..8].copy_from_slice(&self.magic);
         head[8..10].copy_from_slice(&VERSION.to_le_bytes());

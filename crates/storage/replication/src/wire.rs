@@ -263,7 +263,7 @@ impl Outgoing {
         // Room for the fields of a write or of its acknowledgement.
         let mut head = Vec::with_capacity(4 * HEAD);
         head.resize(HEAD, 0);
-        let mut head = postcard::to_extend(message, head).map_err(io::Error::other)?;
+        postcard::to_extend(message, &mut head).map_err(io::Error::other)?;
         let length = |bytes: usize| u32::try_from(bytes).map_err(io::Error::other);
         let fields = &head[HEAD..];
         let words = [length(fields.len())?, crc32c(fields), length(data.len())?, data.crc];

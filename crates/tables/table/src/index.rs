@@ -82,7 +82,7 @@ impl Cached {
         let bytes = rows.checked_mul(size_of::<Entry>())?.checked_add(FILE_OVERHEAD_BYTES)?;
         let add =
             |used: usize| used.checked_add(bytes).filter(|it| *it <= context.settings.index_bytes);
-        context.index_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        context.index_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
         Some(Cached { context: context.clone(), bytes, entries: Vec::with_capacity(rows) })
     }
 }

@@ -101,7 +101,7 @@ fn after_a_kill_a_batch_is_whole_or_absent() {
     if let Some(dir) = given() {
         let wal = open(&dir);
         let batch = [&[b'v'; 700][..]; 2_000];
-        for acknowledged in wal.get_topic_entry_count("t") / BATCH.. {
+        for acknowledged in wal.get_topic_entry_count("t") / BATCH..u64::MAX {
             wal.batch_append_for_topic("t", &batch).unwrap();
             println!("\nacknowledged {}", acknowledged + 1);
         }

@@ -94,12 +94,12 @@ impl LogList {
     /// Treats an unreadable list as empty, because it proves nothing about any log.
     pub(crate) fn decode(&self, value: &Bytes) -> Vec<LogId> {
         let payload = self.0.envelope.open(value).map(|(_, payload)| payload).unwrap_or_default();
-        payload.chunks_exact(8).map(|mut log| LogId(log.get_u64_le())).collect()
+        payload.as_chunks().0.iter().map(|log| LogId(u64::from_le_bytes(*log))).collect()
     }
 
     fn date_in(&self, value: &Bytes) -> Option<ListDate> {
         let (_, payload) = self.0.envelope.open(value).ok()?;
-        let mut rest = payload.chunks_exact(8).remainder();
+        let mut rest = payload.as_chunks::<8>().1;
         Some(ListDate {
             day: rest.try_get_u32_le().ok()?,
             logs: rest.try_get_u16_le().ok()?.into(),

@@ -98,8 +98,8 @@ impl Fences {
             let coordinator_epoch = bytes.get_i32_le();
             (producer_id, Fence { coordinator_epoch, written_ms: bytes.get_i64_le() })
         };
-        let fences = bytes.chunks_exact(FENCE_BYTES);
-        fences.remainder().is_empty().then(|| Fences(fences.map(read).collect()))
+        let (fences, rest) = bytes.as_chunks::<FENCE_BYTES>();
+        rest.is_empty().then(|| Fences(fences.iter().map(|it| read(it)).collect()))
     }
 }
 

@@ -273,7 +273,7 @@ fn set(front: &Front, owner: Owner<'_>, values: &[(String, Value)]) -> Result<()
     Ok(front.policies.change(owner.kind(), &owner.name(), |all| {
         for (name, value) in values {
             // The topic's setting is its only record.
-            put(all, name, Some(value.clone()).filter(|_| name != MAX_MESSAGE_SIZE));
+            put(all, name, (name != MAX_MESSAGE_SIZE).then(|| value.clone()));
         }
     })?)
 }

@@ -173,7 +173,7 @@ impl Session {
     /// Closes producers and consumers as soon as their rights are revoked: an idle one may keep others out. Cancel safe.
     pub(super) async fn watch_rights(&mut self) -> Infallible {
         let Some(caller) = self.caller.clone().filter(|it| !it.is_free()) else {
-            return std::future::pending().await;
+            std::future::pending().await
         };
         let mut namespaces = self.front.namespace_changes.subscribe();
         loop {

@@ -77,7 +77,7 @@ impl Head {
 }
 
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_allocvec(value).expect("all sequences know their length")
+    postcard::to_vec(value).expect("all sequences know their length")
 }
 
 fn decode<T: DeserializeOwned>(payload: Bytes) -> Result<T, String> {

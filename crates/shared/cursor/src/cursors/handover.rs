@@ -121,25 +121,27 @@ impl Cursors {
 }
 
 fn encode(all: &[Handed]) -> Bytes {
-    HANDOVER.seal(&postcard::to_allocvec(all).expect("numbers and text can always be written"))
+    HANDOVER.seal(&postcard::to_vec(all).expect("numbers and text can always be written"))
 }
 
 fn decode(handover: Bytes) -> Result<Vec<Handed>, CursorsError> {
     let unreadable = |why: String| CursorsError::Handover { why };
     let (schema, payload) = HANDOVER.open(&handover).map_err(|it| unreadable(it.to_string()))?;
-    let all = if schema == 1 { decode_v1(&payload) } else { postcard::from_bytes(&payload) };
+    let all = match schema {
+        1 => postcard::from_bytes(&payload).map(from_v1),
+        _ => postcard::from_bytes(&payload),
+    };
     all.map_err(|it| unreadable(it.to_string()))
 }
 
-fn decode_v1(payload: &[u8]) -> postcard::Result<Vec<Handed>> {
-    let all: Vec<Handed<WithoutCutting>> = postcard::from_bytes(payload)?;
+fn from_v1(all: Vec<Handed<WithoutCutting>>) -> Vec<Handed> {
     let all = all.into_iter().map(|Handed { name, mark, finished, notes }| Handed {
         name,
         mark,
         finished,
         notes: notes.into(),
     });
-    Ok(all.collect())
+    all.collect()
 }
 
 #[cfg(test)]

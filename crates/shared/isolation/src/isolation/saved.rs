@@ -173,7 +173,7 @@ fn decode_open(mut bytes: &[u8]) -> Result<(Offset, BTreeMap<i64, Offset>), Load
         return Err(LoadError::Length("of open transactions", bytes.len()));
     }
     let covered = Offset(bytes.get_u64_le());
-    let open = bytes.chunks_exact(OPEN_BYTES);
+    let open = bytes.as_chunks::<OPEN_BYTES>().0.iter().map(|one| &one[..]);
     Ok((covered, map_of(open.map(|mut one| (one.get_i64_le(), Offset(one.get_u64_le()))))))
 }
 
@@ -200,7 +200,7 @@ fn decode_aborted(bytes: &Bytes, aborted: &mut VecDeque<Aborted>) -> Result<(), 
     };
     // A page may repeat what stands in those before it.
     let last = aborted.back().map(|last| last.marker);
-    let all = bytes.chunks_exact(ABORTED_BYTES).map(read);
+    let all = bytes.as_chunks::<ABORTED_BYTES>().0.iter().map(|one| read(one));
     aborted.extend(all.skip_while(|one| last.is_some_and(|last| one.marker <= last)));
     Ok(())
 }

@@ -141,6 +141,8 @@ fn lz4(records: &[u8]) -> io::Result<Vec<u8>> {
         .block_mode(lz4_flex::frame::BlockMode::Independent);
     let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(info, Vec::new());
     encoder.write_all(records)?;
+    // Otherwise a small frame gets a length in its header, and misses the quick way of `small`.
+    encoder.flush()?;
     encoder.finish().map_err(io::Error::from)
 }
 

@@ -360,7 +360,8 @@ impl Trailer {
         }
         let (runs, rest) = bytes.split_at(mem(u64::from(self.runs) * RUN as u64));
         let (trims, fences) = rest.split_at(mem(u64::from(self.trims) * TRIM as u64));
-        let runs: Vec<RunRecord> = runs.chunks_exact(RUN).map(RunRecord::decode).collect();
+        let runs: Vec<RunRecord> =
+            runs.as_chunks::<RUN>().0.iter().map(|run| RunRecord::decode(run)).collect();
         let inside = |run: &RunRecord| {
             let rows = u64::from(run.rows) * ROW as u64;
             run.first < run.end
@@ -376,13 +377,17 @@ impl Trailer {
             data_end: self.data_end,
             runs,
             trims: trims
-                .chunks_exact(TRIM)
-                .map(pair)
+                .as_chunks::<TRIM>()
+                .0
+                .iter()
+                .map(|trim| pair(trim))
                 .map(|(stream, trim)| (StreamId(stream), Offset(trim)))
                 .collect(),
             fences: fences
-                .chunks_exact(FENCE)
-                .map(pair)
+                .as_chunks::<FENCE>()
+                .0
+                .iter()
+                .map(|fence| pair(fence))
                 .map(|(at, bytes)| Fence { at, bytes })
                 .collect(),
         })

@@ -296,10 +296,8 @@ impl Buffers {
         let count_max = self.count_max.load(Ordering::Relaxed);
         let is_full = all.len() >= count_max;
         let count_down = |left: usize| left.checked_sub(1);
-        let is_shared = self
-            .shared_reads
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, count_down)
-            .is_ok();
+        let is_shared =
+            self.shared_reads.try_update(Ordering::Relaxed, Ordering::Relaxed, count_down).is_ok();
         let is_cached = |it: &Buffer| it.kept.is_some() || (is_shared && it.frames.is_some());
         let keeps_much = all.iter().filter(|it| is_cached(it)).count() >= count_max / 2;
         let mut free = |may_keep: bool| {

@@ -267,7 +267,7 @@ impl Scanner<'_> {
             let Some(bytes) = self.window.get(at, now)? else { return Ok(None) };
             let (mut place, mut last) = (None, None);
             if !all_zero(bytes) {
-                place = bytes.chunks_exact(8).position(|word| u32_at(word, 0) == magic);
+                place = bytes.as_chunks::<8>().0.iter().position(|word| u32_at(word, 0) == magic);
                 last = bytes.iter().rposition(|byte| *byte != 0);
             }
             if let Some(place) = place {

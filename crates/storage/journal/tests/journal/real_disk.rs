@@ -340,7 +340,7 @@ fn appends_until_killed() {
     let io = if dir.ends_with("buffered") { IoChoice::Buffered } else { IoChoice::Auto };
     let (journal, _) = open(dir.as_ref(), Options { io, os_flush_interval, ..small() });
     let log = journal.log(StreamId(1));
-    for n in 0.. {
+    for n in 0..u64::MAX {
         let at = append(&log, &entry(payload(n, 1500), 2, 0)).unwrap();
         journal.wait(at, Durability::Os).unwrap();
         println!("answered {n}");

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
 use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
 use rustix::fs::OFlags;
 use thetis_os::{Directory, FileId};
 use thetis_types::{Fault, FaultCode};
@@ -83,7 +83,7 @@ impl Shared {
         let is_ours = match file.read(0, &mut found) {
             Ok(()) => found == *header,
             // A device that fails says nothing about who wrote the file.
-            Err(error) => error.kind() != io::ErrorKind::UnexpectedEof,
+            Err(error) => io::Error::from(error).kind() != io::ErrorKind::UnexpectedEof,
         };
         if is_ours {
             return Ok(());
@@ -105,7 +105,7 @@ impl Medium for HeldFile {
         check_not_empty(&self.0.path, file.metadata()?.len())?;
         let id = FileId::of(&file)?;
         self.0.id.get_or_init(|| id);
-        let file = FileBackend::new(file).map_err(io::Error::other)?;
+        let file = FileBackend::new(file);
         self.0.check(&file)?;
         Ok(Arc::new(Attached { file, shared: Arc::clone(&self.0), is_checked: false.into() }))
     }
@@ -118,7 +118,7 @@ impl Medium for HeldFile {
         self.0.check_name()?;
         // Without a descriptor to spare, this is left to the check before the first write.
         let file = self.0.directory.open(EMBEDDED_FILE, OFlags::RDONLY, 0).ok();
-        file.and_then(|file| FileBackend::new(file).ok()).map_or(Ok(()), |it| self.0.check(&it))
+        file.map_or(Ok(()), |file| self.0.check(&FileBackend::new(file)))
     }
 
     fn fault(&self) -> Option<Fault> {
@@ -156,11 +156,11 @@ impl Attached {
 }
 
 impl StorageBackend for Attached {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         // A file that has only lost its name is still read, so that its records can be rescued.
         if self.shared.is_overwritten.load(Ordering::Relaxed) {
             self.shared.check_name()?;
@@ -168,18 +168,18 @@ impl StorageBackend for Attached {
         self.file.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.before_change()?;
         self.file.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.is_checked.store(false, Ordering::Relaxed);
         self.file.sync_data()?;
-        self.shared.check_name()
+        Ok(self.shared.check_name()?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.before_change()?;
         if offset >= PAGE_BYTES as u64 {
             return self.file.write(offset, data);
@@ -194,7 +194,7 @@ impl StorageBackend for Attached {
         Ok(())
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use parking_lot::Mutex;
-use redb::StorageBackend;
 use redb::backends::FileBackend;
+use redb::{BackendError, StorageBackend};
 use rustix::fs::SeekFrom;
 use thetis_os::system;
 use thetis_types::Fault;
@@ -104,7 +104,7 @@ impl Medium for LookedAt {
     fn attach(&self) -> io::Result<Arc<dyn StorageBackend>> {
         let file = OpenOptions::new().read(true).write(true).open(&self.0)?;
         check_not_empty(&self.0, file.metadata()?.len())?;
-        Ok(Arc::new(Overlay::over(Arc::new(FileBackend::new(file).map_err(io::Error::other)?))?))
+        Ok(Arc::new(Overlay::over(Arc::new(FileBackend::new(file)))?))
     }
 
     fn path(&self) -> &Path {
@@ -130,19 +130,19 @@ pub(crate) struct Watched {
 }
 
 impl StorageBackend for Watched {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.inner.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.inner.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.inner.set_len(len)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let flushed = self.inner.sync_data();
         if flushed.is_err() {
             self.flush_failed.store(true, Ordering::Release);
@@ -150,11 +150,11 @@ impl StorageBackend for Watched {
         flushed
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.inner.write(offset, data)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.inner.close()
     }
 
@@ -234,21 +234,21 @@ impl Overlay {
 }
 
 impl StorageBackend for Overlay {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.state.lock().len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let state = self.state.lock();
         Overlay::check_end(&state, offset, out.len())?;
-        Overlay::pieces(offset, out.len(), |index, inside, done| {
+        Ok(Overlay::pieces(offset, out.len(), |index, inside, done| {
             let block = self.block(&state, index)?;
             out[done..done + inside.len()].copy_from_slice(&block[inside]);
             Ok(())
-        })
+        })?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let state = &mut *self.state.lock();
         if len < state.len {
             let whole = len / BLOCK_BYTES as u64;
@@ -263,14 +263,14 @@ impl StorageBackend for Overlay {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let state = &mut *self.state.lock();
         Overlay::check_end(state, offset, data.len())?;
-        Overlay::pieces(offset, data.len(), |index, inside, done| {
+        Ok(Overlay::pieces(offset, data.len(), |index, inside, done| {
             let mut block = self.block(state, index)?;
             let count = inside.len();
             block[inside].copy_from_slice(&data[done..done + count]);
@@ -279,10 +279,10 @@ impl StorageBackend for Overlay {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             Ok(())
-        })
+        })?)
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.base.close()
     }
 

@@ -238,7 +238,7 @@ impl Tables {
         let bounds = (start.as_ref().map(Vec::as_slice), end.as_ref().map(Vec::as_slice));
         // PERF: neighbours share what holds their values: one allocation for dozens.
         let mut room = BytesMut::new();
-        for row in values.range::<&[u8]>(bounds)? {
+        for row in values.range(bounds)? {
             let (key, row) = row?;
             let stored = decode_row_into(row.value(), |value| {
                 if room.capacity() < value.len() {
@@ -433,9 +433,7 @@ impl<'t> Changes<'t> {
         let first = lease.0.to_be_bytes();
         let after = lease.0.saturating_add(1).to_be_bytes();
         let mut keys = Vec::new();
-        for row in
-            self.lease_keys.extract_from_if(first.as_slice()..after.as_slice(), |_, ()| true)?
-        {
+        for row in self.lease_keys.extract_if(first.as_slice()..after.as_slice(), |_, ()| true)? {
             let (row, ()) = row.map(|(key, _)| (key, ()))?;
             keys.push(decode_key(row.value().get(first.len()..).unwrap_or_default())?);
         }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use redb::backends::FileBackend;
-use redb::{Database, StorageBackend};
+use redb::{BackendError, Database, StorageBackend};
 use thetis_os::system;
 
 use crate::embedded::medium::{Overlay, Watched, settle};
@@ -83,12 +83,12 @@ impl CheckedFile {
 
     pub(super) fn over(file: File, access: Access) -> Result<Arc<CheckedFile>, MetaError> {
         let backend = FileBackend::new(file.try_clone().map_err(refuse_io)?);
-        let mut inner: Arc<dyn StorageBackend> =
-            Arc::new(backend.map_err(|error| Fault::from(error).into_refusal())?);
+        let mut inner: Arc<dyn StorageBackend> = Arc::new(backend);
         if access == Access::Look {
             inner = Arc::new(Overlay::over(inner).map_err(refuse_io)?);
         }
-        let state = State { bytes: Some(inner.len().map_err(refuse_io)?), ..State::default() };
+        let bytes = inner.len().map_err(|error| refuse_io(error.into()))?;
+        let state = State { bytes: Some(bytes), ..State::default() };
         Ok(Arc::new(CheckedFile { inner, file, state: Mutex::new(state) }))
     }
 
@@ -240,15 +240,15 @@ impl State {
 }
 
 impl StorageBackend for CheckedFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.inner.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.read_verified(&mut *self.open_state()?, offset, out)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.read_verified(&mut *self.open_state()?, offset, out)?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut state = self.open_state()?;
         state.checksums.truncate(block_of(len));
         state.bytes = None;
@@ -257,12 +257,12 @@ impl StorageBackend for CheckedFile {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         drop(self.open_state()?);
         self.inner.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.open_state()?;
         // A write that fails leaves anything in its blocks.
         let end = (offset + data.len() as u64).next_multiple_of(BLOCK_BYTES as u64);
@@ -284,7 +284,7 @@ impl StorageBackend for CheckedFile {
         Ok(())
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         let was_closed = std::mem::replace(&mut self.state.lock().is_closed, true);
         if was_closed { Ok(()) } else { self.inner.close() }
     }
@@ -301,7 +301,8 @@ fn block_of(offset: u64) -> usize {
 fn whole_blocks(offset: u64, bytes: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
     let first = offset.next_multiple_of(BLOCK_BYTES as u64);
     let skipped = usize::try_from(first - offset).expect("less than a block");
-    (block_of(first)..).zip(bytes.get(skipped..).unwrap_or_default().chunks_exact(BLOCK_BYTES))
+    let (blocks, _) = bytes.get(skipped..).unwrap_or_default().as_chunks::<BLOCK_BYTES>();
+    (block_of(first)..).zip(blocks.iter().map(|block| &block[..]))
 }
 
 fn corrupt(what: String) -> MetaError {

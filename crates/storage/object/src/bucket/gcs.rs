@@ -42,6 +42,8 @@ pub(crate) fn bucket(address: &Address, variables: &Variables) -> Result<Bucket,
         .with_bucket_name(&address.bucket)
         .with_client_options(http_options(ClientOptions::new(), endpoint.as_deref()))
         .with_http_connector(address.connector())
+        // A batch goes to another API, and hides the status of each deletion from our connector.
+        .with_disable_bulk_delete(true)
         .with_retry(no_retries());
     if let Some(endpoint) = &endpoint {
         builder = builder.with_base_url(endpoint);

@@ -53,8 +53,8 @@ fn version_1_has_these_bytes() {
     ];
     let mut requests = vec![
         Request::Append(append),
-        Request::Vote(VoteRequest::new(vote, Some(at(5)))),
-        Request::PreVote(VoteRequest::new(vote, None)),
+        Request::Vote(VoteRequest::new(vote, Some(at(5))).into()),
+        Request::PreVote(VoteRequest::new(vote, None).into()),
         Request::Transfer(TransferLeaderRequest::new(vote, 4, Some(at(5)))),
         Request::Install(vote, meta),
         Request::Follow,

@@ -56,8 +56,8 @@ fn version_1_has_these_bytes() {
         refused(Refusal::Version { version: 1 }),
         refused(Refusal::Failed { why: name() }),
     ];
-    let requests = requests.iter().map(|it| hex(postcard::to_allocvec(it).unwrap()));
-    let responses = responses.iter().map(|it| hex(postcard::to_allocvec(it).unwrap()));
+    let requests = requests.iter().map(|it| hex(postcard::to_vec(it).unwrap()));
+    let responses = responses.iter().map(|it| hex(postcard::to_vec(it).unwrap()));
     let all: Vec<String> = requests.chain(responses).collect();
     let golden = include_str!("../../golden/messages-v1.txt");
     assert_eq!(all, golden.lines().collect::<Vec<_>>());
@@ -71,11 +71,11 @@ fn version_2_has_these_bytes() {
     let fetch =
         Fetch { file: 1, len: 2, sequence: 300, id: 4, crc: 5, end: 6, from, bytes_per_second: 7 };
     let all = [
-        hex(postcard::to_allocvec(&read).unwrap()),
-        hex(postcard::to_allocvec(&Request::Survey { shard: 7, epoch: 300 }).unwrap()),
-        hex(postcard::to_allocvec(&Response::Part).unwrap()),
-        hex(postcard::to_allocvec(&Request::Fetch(fetch)).unwrap()),
-        hex(postcard::to_allocvec(&Response::Fetched { file: 1, is_sound: true }).unwrap()),
+        hex(postcard::to_vec(&read).unwrap()),
+        hex(postcard::to_vec(&Request::Survey { shard: 7, epoch: 300 }).unwrap()),
+        hex(postcard::to_vec(&Response::Part).unwrap()),
+        hex(postcard::to_vec(&Request::Fetch(fetch)).unwrap()),
+        hex(postcard::to_vec(&Response::Fetched { file: 1, is_sound: true }).unwrap()),
     ];
     assert_eq!(all[..], include_str!("../../golden/messages-v2.txt").lines().collect::<Vec<_>>());
 }
@@ -85,15 +85,15 @@ fn the_messages_of_regrouping_have_these_bytes() {
     let regroup = Request::Regroup { shard: 7, epoch: 300, session: 5, bytes_per_second: 9 };
     let adopt = Change::Adopt { file: 1, from: "a".to_owned(), name: "b".to_owned() };
     let regrouped = Response::Regrouped { digest: 3 };
-    assert_eq!(postcard::to_allocvec(&regroup).unwrap(), [10, 7, 0xac, 2, 5, 9]);
-    assert_eq!(postcard::to_allocvec(&adopt).unwrap(), [7, 1, 1, b'a', 1, b'b']);
-    assert_eq!(postcard::to_allocvec(&regrouped).unwrap(), [8, 3]);
+    assert_eq!(postcard::to_vec(&regroup).unwrap(), [10, 7, 0xac, 2, 5, 9]);
+    assert_eq!(postcard::to_vec(&adopt).unwrap(), [7, 1, 1, b'a', 1, b'b']);
+    assert_eq!(postcard::to_vec(&regrouped).unwrap(), [8, 3]);
 }
 
 #[test]
 fn the_request_for_a_new_id_keeps_its_bytes() {
     let renew = Request::Renew { shard: 7, epoch: 3, replica: ReplicaId(5) };
-    assert_eq!(postcard::to_allocvec(&renew).unwrap(), [11, 7, 3, 5]);
+    assert_eq!(postcard::to_vec(&renew).unwrap(), [11, 7, 3, 5]);
 }
 
 fn hex(bytes: Vec<u8>) -> String {

@@ -296,7 +296,7 @@ impl Contents {
         self.store = Some(entry.get_u128_le());
         let stamp = Stamp { generation: entry.get_u64_le(), opening: entry.get_u64_le() };
         let base = Offset(entry.get_u64_le());
-        for mut row in entry.chunks_exact(ROW_BYTES) {
+        for mut row in entry.as_chunks::<ROW_BYTES>().0.iter().map(|row| &row[..]) {
             match (row.get_u8(), row.get_u64_le(), row.get_u64_le()) {
                 (1, generation, opening) => self.add_stamp(Stamp { generation, opening }),
                 (2, log, stream) => drop(self.add(Note::Log(LogId(log), StreamId(stream)), at)),

@@ -73,7 +73,8 @@ impl Splitter {
         let own = nodes.iter().rfind(|it| it.id == envelope::ID);
         let is_wanted = |leaf| !own.is_some_and(|it| it.leaves.contains(&leaf));
         let fits = merge::pick(output, *last_id, &input, positions, is_wanted, room)?;
-        Ok(Some(self.take(positions.len())).filter(|_| fits))
+        let taken = self.take(positions.len());
+        Ok(fits.then_some(taken))
     }
 
     /// Gives `to` the value that `from` has for this field of the root. False, without a change, if that has under `bytes_min`.

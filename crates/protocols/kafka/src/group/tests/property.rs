@@ -328,7 +328,7 @@ proptest! {
         }
         let durable = world.scene.durable.clone();
         for length in 0..=durable.len() {
-            world.scene.durable.truncate(0);
+            world.scene.durable.clear();
             world.scene.durable.extend_from_slice(&durable[..length]);
             let replayed = world.scene.replayed();
             replayed.validate();

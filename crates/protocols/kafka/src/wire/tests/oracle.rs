@@ -54,8 +54,11 @@ fn comparable(mut pairs: Vec<String>) -> Vec<String> {
 }
 
 fn assert_same_values(ours: &str, theirs: &str, case: &str) {
-    let theirs = comparable(named_values(theirs));
-    for pair in comparable(named_values(ours)) {
+    // Kafka has renamed this field in some messages.
+    let named =
+        |text: &str| named_values(&text.replace("generation_id_or_member_epoch", "generation_id"));
+    let theirs = comparable(named(theirs));
+    for pair in comparable(named(ours)) {
         assert!(theirs.contains(&pair), "{case}: {pair} is not among {theirs:?}");
     }
 }

@@ -126,7 +126,7 @@ impl Rows {
         }
         let start = after.map_or(Bound::Unbounded, |after| Bound::Excluded(after.as_ref()));
         let mut bytes = 0;
-        for row in read.open_table(VALUES)?.range::<&[u8]>((start, Bound::Unbounded))? {
+        for row in read.open_table(VALUES)?.range((start, Bound::Unbounded))? {
             let (key, row) = row?;
             let (key, row) = (key.value(), row.value());
             bytes += key.len() + row.len();

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use redb::{Database, StorageBackend, TableDefinition};
+use redb::{BackendError, Database, StorageBackend, TableDefinition};
 use thetis_types::clock::Entropy;
 use thetis_types::sync::{Condvar, Mutex};
 
@@ -210,31 +210,34 @@ impl Medium for Disk {
 }
 
 impl StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.state.lock().seen.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let state = &mut *self.state.lock();
         Disk::call(state, Call::Read)?;
         let at = usize::try_from(offset).unwrap();
-        let found = state.seen.get(at..at + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let found = state
+            .seen
+            .get(at..at + out.len())
+            .ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
         out.copy_from_slice(found);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let state = &mut *self.state.lock();
         Disk::call(state, Call::Resize)?;
         let len = usize::try_from(len).unwrap();
         if state.fault == DiskFault::NoGrowth && len > state.seen.len() {
-            return Err(full());
+            return Err(full().into());
         }
         state.seen.resize(len, 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut state = self.state.lock();
         Disk::call(&mut state, Call::Flush)?;
         state.held += 1;
@@ -244,7 +247,7 @@ impl StorageBackend for Disk {
         if state.fault == DiskFault::NoFlush {
             // As systems do: what was not written is called clean all the same.
             state.pending.clear();
-            return Err(io::Error::other("flush failed"));
+            return Err(io::Error::other("flush failed").into());
         }
         state.flushes += 1;
         let State { flushed, seen, pending, .. } = &mut *state;
@@ -258,17 +261,21 @@ impl StorageBackend for Disk {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let state = &mut *self.state.lock();
         Disk::call(state, Call::Write)?;
         let at = usize::try_from(offset).unwrap();
         let end = at + data.len();
         match state.fault {
-            DiskFault::NoWrites => return Err(full()),
-            DiskFault::NoNewBlocks if end > state.written_to => return Err(full()),
+            DiskFault::NoWrites => return Err(full().into()),
+            DiskFault::NoNewBlocks if end > state.written_to => return Err(full().into()),
             _ => {}
         }
-        state.seen.get_mut(at..end).ok_or(io::ErrorKind::UnexpectedEof)?.copy_from_slice(data);
+        state
+            .seen
+            .get_mut(at..end)
+            .ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?
+            .copy_from_slice(data);
         state.written_to = state.written_to.max(end);
         state.pending.push((at, data.to_vec()));
         Ok(())

@@ -218,7 +218,7 @@ impl Ahead {
             return false;
         }
         let one_more = |threads| (threads < unfinished.min(THREADS_MAX)).then_some(threads + 1);
-        if self.work.threads.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok() {
+        if self.work.threads.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok() {
             let work = Arc::clone(&self.work);
             let run = move || loop {
                 let job = work.waiting.lock().recv_timeout(IDLE_MAX);

@@ -52,7 +52,7 @@ impl Chunks {
         let next = |credit: u64| {
             Some(credit.saturating_add(earned).saturating_sub(spent).min(self.credit_max))
         };
-        let _ = self.credit.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
+        let _ = self.credit.try_update(Ordering::Relaxed, Ordering::Relaxed, next);
     }
 }
 

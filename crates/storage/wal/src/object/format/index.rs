@@ -81,7 +81,8 @@ impl Index {
         if bytes.get_u16_le() != 0 || !bytes.len().is_multiple_of(ROW) {
             return corrupt(place, "an index has extra bytes");
         }
-        let mut rows: Vec<Row> = bytes.chunks_exact(ROW).map(decode_row).collect();
+        let mut rows: Vec<Row> =
+            bytes.as_chunks::<ROW>().0.iter().map(|row| decode_row(row)).collect();
         rows.push(Row {
             base: piece.range.end,
             version: HeadVersion(piece.head.version.0.saturating_add(1)),
