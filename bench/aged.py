@@ -64,7 +64,7 @@ class Server:
     def serves(self, topic: str, partitions: int) -> bool:
         try:
             return bool(Client(self.address, topic).offsets_at(range(partitions), -1))
-        except (OSError, Refused):
+        except OSError, Refused:
             return False
 
     def restart(self, partitions: int, *flags: str) -> float:

@@ -49,7 +49,7 @@ class Callgrind:
         try:
             threads = Path(f"/proc/{self.process.pid}/task").iterdir()
             return all((it / "stat").read_bytes().rpartition(b") ")[2].startswith(b"S") for it in threads)
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return False
 
     def await_idle(self) -> None:

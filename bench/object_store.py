@@ -85,7 +85,7 @@ class Store(http.server.ThreadingHTTPServer):
             with stored.path.open("rb") as file:
                 file.seek(first)
                 found = file.read(last + 1 - first)
-        except (KeyError, FileNotFoundError):
+        except KeyError, FileNotFoundError:
             return refusal(404, "NoSuchKey")
         if not found:
             return refusal(416, "InvalidRange")

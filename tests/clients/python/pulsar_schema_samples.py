@@ -34,7 +34,7 @@ class Schema:
     kind: str
     text: str = ""
     record: dict | None = None
-    parts: tuple["Schema", ...] = ()
+    parts: tuple[Schema, ...] = ()
     encoding: str = "INLINE"
 
     def __repr__(self) -> str:

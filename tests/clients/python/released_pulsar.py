@@ -74,7 +74,7 @@ def connected(make, node, topic, *more):
     def attempt():
         try:
             return make(node.pulsar, topic, *more)
-        except (wire.Refused, ConnectionError):
+        except wire.Refused, ConnectionError:
             return None
 
     return eventually(f"{topic} is served", attempt)

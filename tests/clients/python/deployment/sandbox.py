@@ -17,9 +17,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
-T = TypeVar("T")
 Json = dict[str, Any]
 
 HERE = Path(__file__).resolve().parent
@@ -73,7 +72,7 @@ def start(name: str, command: list[str]) -> subprocess.Popen[bytes]:
         return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
 
-def until(what: str, ask: Callable[[], T]) -> T:
+def until[T](what: str, ask: Callable[[], T]) -> T:
     began = time.monotonic()
     while not (answer := ask()):
         assert time.monotonic() - began < WAIT_SECONDS, f"waited in vain until {what}"

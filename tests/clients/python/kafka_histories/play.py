@@ -130,7 +130,7 @@ def _outcome(client: Client, step: Step) -> Outcome:
     except OSError as error:
         client.disturbance = f"a request that cannot be repeated failed: {error}"
         return {"stuck": "a request failed"}
-    except (AttributeError, LookupError, TypeError):
+    except AttributeError, LookupError, TypeError:
         # A response that no client expects. The report has to name the seed all the same.
         return {"stuck": traceback.format_exc()}
 

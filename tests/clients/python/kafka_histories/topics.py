@@ -27,7 +27,7 @@ _serial = itertools.count()
 class Topic:
     """What the client knows of a topic that exists."""
 
-    created: "Create"
+    created: Create
     partitions: int
     id: Any = None
     # From the first `Compact` or `Expire` on, the server may remove records at any moment.

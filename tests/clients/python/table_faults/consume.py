@@ -73,7 +73,7 @@ def columns(registry: SchemaRegistryClient, value: bytes) -> dict[str, Any] | No
     decode = decoder(registry, schema_id)
     try:
         decoded = plain(decode(value[5:]))
-    except (DecodeError, EOFError, IndexError, ValueError):
+    except DecodeError, EOFError, IndexError, ValueError:
         return None
     # A column keeps its name when its field is renamed.
     return {"name" if name == "title" else name: member for name, member in decoded.items()}

@@ -22,7 +22,7 @@ Proto = descriptor_pb2.FieldDescriptorProto
 class Field:
     name: str
     # The name of a type, or the fields of a struct.
-    type: "str | list[Field]"
+    type: str | list[Field]
     number: int
     is_list: bool = False
     # Its earlier names, if this version declares the rename.

@@ -6,12 +6,11 @@ import traceback
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from queue import Empty
-from typing import ClassVar, TypeVar
+from typing import ClassVar
 
 from history_run import Options, say_working
 from pulsar_wire import PATIENCE_S, Refused
 
-T = TypeVar("T")
 
 # The servers are restarted between the phases of a history.
 PHASES = 3
@@ -38,7 +37,7 @@ class Interrupted(Exception):
     """A partition moved in the middle of a step, whose outcome is unknown. The history has to begin again."""
 
 
-def eventually(what: str, ask: Callable[[], T | None]) -> T:
+def eventually[T](what: str, ask: Callable[[], T | None]) -> T:
     """Polls until `ask` gives something other than None or False."""
     deadline, pause_s = time.monotonic() + PATIENCE_S, 0.01
     while (answer := ask()) is None or answer is False:
@@ -71,7 +70,7 @@ class History:
     def once_in(self, times: int) -> bool:
         return self.dice.randrange(times) == 0
 
-    def some(self, items: list[T]) -> list[T]:
+    def some[T](self, items: list[T]) -> list[T]:
         """At least one of the items, in their order."""
         return [it for it in items if self.once_in(2)] or [self.dice.choice(items)]
 

@@ -178,7 +178,7 @@ class PulsarClient:
         def attempt() -> T | None:
             try:
                 return act()
-            except (Interrupted, ConnectionError):
+            except Interrupted, ConnectionError:
                 if topic in self.links and self.links[topic].in_use:
                     raise
                 for name in self.links.keys() & {topic, ""}:
