@@ -234,12 +234,13 @@ impl Leader {
                 &changed,
                 Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                     ChangeMembershipError::InProgress(_)
+                        | ChangeMembershipError::UncommittedLeaderLog(_)
                 )))
             );
             if !is_busy {
                 break changed;
             }
-            // One change at a time: several nodes may join at once.
+            // One change at a time: several nodes may join at once. And a new leader must first commit an entry.
             sleep(CHANGE_AGAIN).await;
         };
         match changed {
@@ -251,8 +252,7 @@ impl Leader {
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(error))) => {
                 Err(Failure::Refused(error.to_string()))
             }
-            // An entry that this member has discarded may be committed by the next leader. And a change of voters has
-            // two entries, so one that ends with the leadership may be half done.
+            // An entry that this member has discarded may be committed by the next leader.
             Err(error) => Err(Failure::Unknown(error.to_string())),
         }
     }

@@ -214,14 +214,15 @@ fn who_is_cut_off_answers_nothing_and_the_others_go_on() {
 #[ignore = "ci: slow"]
 fn a_change_of_members_without_a_quorum_is_not_called_refused() {
     let world = World::patient(Arc::new(Real::default()));
-    let nodes = cluster(2, &world);
+    // Of two members, the one that stays would be a quorum for the change.
+    let nodes = cluster(3, &world);
     let (first, second) = (nodes[0].member(), nodes[1].id());
-    world.cables.cut(nodes[1].address);
+    nodes[1..].iter().for_each(|node| world.cables.cut(node.address));
     let failed = first.remove(second);
     assert!(matches!(failed, Err(MetaError::Unknown { .. })), "{failed:?}");
     world.cables.repair();
     eventually("the removal", || first.remove(second).ok());
-    assert_eq!(first.status().members.len(), 1);
+    assert_eq!(first.status().members.len(), 2);
 }
 
 /// A question that it took and never answers goes to the next leader, before the asking node is taken for lost, too.
