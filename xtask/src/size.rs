@@ -10,12 +10,12 @@ use serde_json::Value;
 use crate::command;
 use crate::compile::{self, SERVER, artifacts};
 
-/// Kilobytes of libraries and programs, with Rust 1.95 on x86-64. The commit that raises one says why. Optimised code costs
+/// Kilobytes of libraries and programs, with Rust 1.100 on x86-64. The commit that raises one says why. Optimised code costs
 /// several times as much, so it is also counted alone.
 const BUDGETS: [Budget; 3] = [
-    Budget { name: "all crates", kilobytes: 1_157_000, counts: |_| true },
-    Budget { name: "optimised in dev", kilobytes: 26_200, counts: |it| it.is_optimised },
-    Budget { name: "fully optimised in release", kilobytes: 257_200, counts: |it| it.is_hot },
+    Budget { name: "all crates", kilobytes: 1_357_000, counts: |_| true },
+    Budget { name: "optimised in dev", kilobytes: 29_100, counts: |it| it.is_optimised },
+    Budget { name: "fully optimised in release", kilobytes: 305_800, counts: |it| it.is_hot },
 ];
 
 /// How far a count may exceed its budget.
