@@ -2,6 +2,9 @@
 
 use std::path::PathBuf;
 
+// They are here only for their features; see Cargo.toml.
+use {libc as _, memchr as _};
+
 fn main() {
     // Cargo's variable `PROFILE` knows only `debug` and `release`. The directory is `TARGET/PROFILE/build/PACKAGE/HASH/out`.
     let out = PathBuf::from(std::env::var_os("OUT_DIR").unwrap_or_default());
