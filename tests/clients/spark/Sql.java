@@ -15,7 +15,7 @@ import org.apache.logging.log4j.Level;
 import org.apache.logging.log4j.core.config.Configurator;
 import org.apache.spark.sql.Row;
 import org.apache.spark.sql.SparkSession;
-import scala.collection.JavaConverters;
+import scala.jdk.javaapi.CollectionConverters;
 
 public class Sql {
     private Sql() {}
@@ -63,9 +63,9 @@ public class Sql {
             }
             return members;
         } else if (value instanceof scala.collection.Seq<?> list) {
-            return JavaConverters.seqAsJavaList(list).stream().map(Sql::plain).toList();
+            return CollectionConverters.asJava(list).stream().map(Sql::plain).toList();
         } else if (value instanceof scala.collection.Map<?, ?> map) {
-            return JavaConverters.mapAsJavaMap(map);
+            return CollectionConverters.asJava(map);
         } else if (value instanceof Float number) {
             return number.doubleValue();
         } else if (value instanceof BigDecimal number) {

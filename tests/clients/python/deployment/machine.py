@@ -26,6 +26,8 @@ NOT_ROOT = 77
 CGROUPS = Path("/sys/fs/cgroup")
 IS_CGROUP_V2 = (CGROUPS / "cgroup.controllers").exists()
 CLONE_NEWNS, CLONE_NEWUSER, PR_SET_PDEATHSIG = 0x2_0000, 0x1000_0000, 1
+# Not every build of Python has functions for these calls.
+SYS_PIDFD_OPEN, SYS_PIDFD_SEND_SIGNAL = 434, 424
 LIBC = ctypes.CDLL(None, use_errno=True)
 ENDINGS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 NEEDS = "the container tests need user namespaces, overlayfs and writable cgroups; run them outside of any container"
@@ -162,11 +164,13 @@ def boot(root: Path, groups: list[Path], options: argparse.Namespace) -> None:
 
 def supervise(child: int) -> int:
     """Returns the exit code. The kernel ends all processes of the machine with the first one."""
-    process = os.pidfd_open(child)
+    process = LIBC.syscall(SYS_PIDFD_OPEN, child, 0)
+    if process < 0:
+        raise OSError(f"could not open the machine's process: {os.strerror(ctypes.get_errno())}")
 
     def end(*_signal: object) -> None:
-        with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(process, signal.SIGKILL)
+        # It fails only if the process has ended.
+        LIBC.syscall(SYS_PIDFD_SEND_SIGNAL, process, signal.SIGKILL, None, 0)
 
     for ending in ENDINGS:
         signal.signal(ending, end)

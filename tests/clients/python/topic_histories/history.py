@@ -11,7 +11,6 @@ from typing import ClassVar
 from history_run import Options, say_working
 from pulsar_wire import PATIENCE_S, Refused
 
-
 # The servers are restarted between the phases of a history.
 PHASES = 3
 STEPS_PER_PHASE = range(5, 15)

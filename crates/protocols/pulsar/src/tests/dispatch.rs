@@ -185,13 +185,13 @@ async fn the_last_acknowledgement_of_a_terminated_topic_brings_its_end() {
 async fn a_transaction_acknowledges_a_message_once_also_across_a_failover() {
     for ack_type in [0, crate::acks::CUMULATIVE] {
         let mut cluster = Cluster::new().await;
+        let mut first = cluster.client(0).await;
+        join(&mut first, 0, SubscriptionType::Exclusive).await;
         let mut producer = cluster.producer(0).await;
         for entry in 0..2 {
             producer.send(entry).await;
             assert!(matches!(producer.receive().await, Command::SendReceipt(_)));
         }
-        let mut first = cluster.client(0).await;
-        join(&mut first, 0, SubscriptionType::Exclusive).await;
         let partition = cluster.partition(0);
         let ack = |at| {
             let message_id = vec![partition.id_of(Offset(at))];
