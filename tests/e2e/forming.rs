@@ -30,7 +30,10 @@ fn serve_at(node: &mut Server, peer: &str, more: &[&str]) {
         node.stop(Stop::Kill);
     }
     node.set_flags([format!("--cluster={peer}"), format!("--admin={}", node.admin())]);
-    node.add_flags(["--maintenance-interval=200ms", "--journal-file-bytes=1MiB"]);
+    if !more.iter().any(|flag| flag.starts_with("--maintenance-interval")) {
+        node.add_flags(["--maintenance-interval=200ms"]);
+    }
+    node.add_flags(["--journal-file-bytes=1MiB"]);
     node.add_flags(more);
     node.spawn_again();
 }
@@ -126,6 +129,24 @@ fn the_same_seeds_form_one_cluster_whatever_starts_first() {
     nodes[2].stop(Stop::Kill);
     await_field(&nodes[0].api(), "status", "degraded");
     assert_eq!(get(nodes[0].admin(), "/ready").0, 200);
+}
+
+#[test]
+fn a_replacement_may_lose_its_disk_before_its_predecessor_is_removed() {
+    let mut nodes = [(); 3].map(|()| node());
+    let founder = nodes[0].address(Peer).to_owned();
+    let flags = ["--join", &founder, "--maintenance-interval=1h"];
+    for node in &mut nodes {
+        serve(node, &flags);
+        await_ready(node);
+    }
+    await_voters(&nodes[0], &[1, 2, 3]);
+    for number in [4, 5] {
+        nodes[2].stop(Stop::Kill);
+        nodes[2].wipe();
+        serve(&mut nodes[2], &flags);
+        await_voters(&nodes[0], &[1, 2, number]);
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use thetis::{SystemClock, SystemEntropy};
 use thetis_admin::{ClusterMember, Verified};
+use thetis_catalog::Level;
 use thetis_catalog::{Defaults, Environment, Node};
 use thetis_cluster::{
     Claimant, Cluster, DiskState, Objects, Options, ReplicaService, Serving, SharedSettings, Tcp,
@@ -128,7 +129,7 @@ impl Clustered {
         let serving = Tcp::serve(&replica_service, port.port.incoming(Service::Replication))
             .map_err(failed)?;
         // Only now: a node that the cluster refuses must not count for its quorum.
-        metadata.take_vote();
+        take_vote(&metadata, &cluster, data.path())?;
         let metadata = Arc::new(metadata);
         let host = NodeHost { data: data.path().into(), metadata: Arc::clone(&metadata), bookies };
         cluster.start_balancing(balancing(settings), Arc::new(host)).map_err(failed)?;
@@ -218,6 +219,19 @@ impl Clustered {
         remove().map_err(|error| Error::failed(error.to_string()))?;
         Origin::remove(self.data.path())
     }
+}
+
+/// A new node takes over the vote of the one at whose address it has joined. Beside it, the quorum would grow, and the
+/// loss of the new node would cost a cluster of three its majority.
+fn take_vote(metadata: &Metadata, cluster: &Cluster, data: &Path) -> Result<(), Error> {
+    if Origin::read(data)? == Some(Origin::Joined)
+        && cluster.catalog().view().level >= Level::ONE_PORT
+        && let Err(error) = metadata.demote_replaced()
+    {
+        tracing::warn!(%error, "the node that this one replaces keeps its vote until it is removed");
+    }
+    metadata.take_vote();
+    Ok(())
 }
 
 impl ClusterMember for Clustered {

@@ -172,6 +172,13 @@ impl Metadata {
         }
     }
 
+    /// Takes the votes of the nodes that had this one's address.
+    pub(crate) fn demote_replaced(&self) -> Result<(), MetaError> {
+        let voters = self.voters();
+        let mut replaced = self.replaced()?.into_iter().filter(|name| voters.contains(name));
+        replaced.try_for_each(|name| self.set_vote(name, false))
+    }
+
     /// Ends the membership of a node.
     pub(crate) fn remove(&self, name: u64) -> Result<(), MetaError> {
         match self {

@@ -127,11 +127,17 @@ pub(super) fn nodes(
         tracing::info!(node = gone, "removed a decommissioned node");
     }
     let voters = host.voters();
+    // Its lease outlasts it for a moment, in which it would get back the vote that its replacement has taken.
+    let is_replaced = |node: u32| {
+        let mut later =
+            state.alive.iter().filter(|it| **it > node).filter_map(|it| state.nodes.get(it));
+        later.any(|it| it.copies == state.nodes[&node].copies)
+    };
     let members = state.nodes.iter().map(|(&node, record)| Member {
         node,
         rack: record.node.rack.as_deref(),
         votes: voters.contains(&record.name),
-        is_alive: state.alive.contains(&node),
+        is_alive: state.alive.contains(&node) && !is_replaced(node),
         is_leaving: state.leaving.contains(&node),
     });
     if let Some((changed, votes)) = votes::next_change(&Vec::from_iter(members)) {
