@@ -243,6 +243,11 @@ fn maven_project(repository: &Path, project: &str, jars: &str) -> Result<()> {
     if fs::read_to_string(&mark).is_ok_and(|installed| installed == wanted) {
         return Ok(());
     }
+    // The jars of earlier versions would stay on the class path.
+    if jars.exists() {
+        fs::remove_dir_all(&jars)
+            .with_context(|| format!("could not remove {}", jars.display()))?;
+    }
     let mut maven = maven();
     maven.args(["dependency:copy-dependencies", "--file"]).arg(project);
     command::run(maven.arg(format!("-DoutputDirectory={}", jars.display())))?;
