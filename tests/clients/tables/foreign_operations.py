@@ -159,7 +159,9 @@ class Sequence:
             case "statistics":
                 self.call(dice.choice(["compute_table_stats", "compute_partition_stats"]))
             case "roll back":
-                snapshots = self.spark(f"select snapshot_id from {self.table}.snapshots order by committed_at")
+                # Going back to a cherry-pick would rightly bring its fault back.
+                others = f"{self.table}.snapshots where summary['source-snapshot-id'] is null"
+                snapshots = self.spark(f"select snapshot_id from {others} order by committed_at")
                 self.roll_back(f"snapshot_id => {dice.choice(snapshots[-4:-1] or snapshots)['snapshot_id']}")
             case "tag" | "branch":
                 self.alter(f"create or replace {operation} my_{operation} retain 1 days")
