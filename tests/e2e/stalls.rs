@@ -188,6 +188,37 @@ fn bookies_hold_up_no_start_of_a_lone_node() {
     });
 }
 
+/// With a new bookie there is an ack quorum, but the open ledger cannot be fenced without two of its own.
+#[test]
+#[ignore = "ci: bookkeeper, nightly"]
+fn the_bookies_of_an_open_ledger_hold_up_no_start() {
+    let check = |bookies: &mut Bookies, nodes: &mut [Server]| {
+        let [local, remote] =
+            ["WAL_ONLY", IN_LEDGERS].map(|it| Writer::start(nodes[0].bootstrap(), it));
+        for writer in [&local, &remote] {
+            writer.await_progress(&Vec::from_iter(nodes.iter()), 3);
+        }
+        nodes.iter_mut().for_each(|node| node.stop(Stop::Kill));
+        bookies.add();
+        (0..2).for_each(|bookie| bookies.kill(bookie));
+        bookies.await_registry();
+        nodes[1..].iter_mut().for_each(Server::spawn_again);
+        nodes[0].start_again();
+        local.await_progress(&Vec::from_iter(nodes.iter()), 3);
+        bookies.start_again();
+        remote.await_progress(&Vec::from_iter(nodes.iter()), 3);
+        [local, remote].map(Writer::finish).iter().for_each(|it| it.check(&nodes[0]));
+    };
+    for count in [1, 3] {
+        let mut bookies = Bookies::start(3);
+        let node = Server::builder().flags([format!("--bookkeeper={}", bookies.url())]);
+        match count {
+            1 => check(&mut bookies, &mut [node.start()]),
+            _ => check(&mut bookies, &mut node.cluster(count)),
+        }
+    }
+}
+
 #[test]
 #[ignore = "ci: bookkeeper, nightly"]
 fn groups_in_bookies_hold_up_no_start_of_a_lone_node() {

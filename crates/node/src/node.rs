@@ -33,7 +33,7 @@ use crate::services::{
     compaction, expiry, kafka, peers, pulsar, registry, sampling, sharing, tables, text,
 };
 use crate::startup::Startup;
-use crate::storage::bookies::Bookies;
+use crate::storage::bookies::{self, Bookies};
 use crate::storage::clustered::{Clustered, describe, is_clustered};
 use crate::storage::stopping::Watchdog;
 use crate::storage::{Storage, cache, local};
@@ -54,8 +54,6 @@ pub struct Node {
     storage: Storage,
     reloads: Reloads,
     advertised: Address,
-    /// Set if the node runs alone, and has started without BookKeeper.
-    awaited_bookies: Option<Arc<Bookies>>,
 }
 
 /// The bound listeners of the services.
@@ -126,7 +124,7 @@ impl Node {
         let listeners = Vec::from_iter(kafka.listeners().chain(pulsar.listeners()).chain(single));
         let (has_peers, shared) =
             (port.is_some(), shared_settings(settings, &process.omitted_guards));
-        let (storage, port, awaited_bookies) = tokio::select! {
+        let (storage, port) = tokio::select! {
             opened = open_storage(settings.clone(), (published, shared), port, startup.clone()) => opened?,
             never = crate::socket::turn_away(&listeners), if has_peers => match never {},
         };
@@ -143,7 +141,6 @@ impl Node {
             storage,
             reloads,
             advertised,
-            awaited_bookies,
         };
 
         let (settings, sockets) =
@@ -310,10 +307,13 @@ impl Node {
 
     /// Ready when the node has to be stopped and started again, because it has started without BookKeeper, which is back.
     pub fn restart_due(&self) -> impl Future<Output = ()> + use<> {
-        let bookies = self.awaited_bookies.clone();
+        let outage = match &self.storage {
+            Storage::Alone(it) => thetis_stream::bookkeeper_outage(it.catalog().store()).cloned(),
+            Storage::Clustered(_) => None,
+        };
         async move {
-            match bookies {
-                Some(bookies) => bookies.reached().await,
+            match outage {
+                Some(outage) => bookies::await_end(&outage).await,
                 None => std::future::pending().await,
             }
         }
@@ -385,15 +385,15 @@ async fn open_storage(
     published: (thetis_catalog::Node, thetis_cluster::SharedSettings),
     port: Option<NodePort>,
     startup: Startup,
-) -> Result<(Storage, Option<NodePort>, Option<Arc<Bookies>>), Error> {
+) -> Result<(Storage, Option<NodePort>), Error> {
     startup.phase.wait_for("its data directory to open");
     blocking(move || {
         let opened = match &port {
             Some(port) => Clustered::start(&settings, published, port, &startup)
-                .map(|joined| (Storage::Clustered(Arc::new(joined)), None)),
+                .map(|joined| Storage::Clustered(Arc::new(joined))),
             None => open_alone(&settings),
         };
-        let (storage, awaited_bookies) = opened.map_err(|error| {
+        let storage = opened.map_err(|error| {
             match storage_access(&settings.data_dir, settings.objects_url.0.as_deref()) {
                 Err(cause) if error.remedy().is_none() => error.explain_access(&cause),
                 _ => error,
@@ -404,19 +404,16 @@ async fn open_storage(
         {
             tracing::warn!(%error, "the unused cache of objects cannot be emptied");
         }
-        Ok((storage, port, awaited_bookies))
+        Ok((storage, port))
     })
     .await
 }
 
-/// Also returns BookKeeper, if the directory was opened without it.
-fn open_alone(settings: &Settings) -> Result<(Storage, Option<Arc<Bookies>>), Error> {
+fn open_alone(settings: &Settings) -> Result<Storage, Error> {
     let has_run = settings.data_dir.join(thetis_meta::EMBEDDED_FILE).exists();
     let bookies = Bookies::connect(settings, has_run && settings.data_restored.is_empty())?;
     let opener = thetis::Opener::Owner(&settings.data_restored);
-    let thetis = local::open(settings, opener, bookies.as_ref())?;
-    let awaited = bookies.filter(|_| thetis_stream::awaits_bookkeeper(thetis.catalog().store()));
-    Ok((Storage::Alone(thetis), awaited))
+    Ok(Storage::Alone(local::open(settings, opener, bookies.as_ref())?))
 }
 
 /// The filter of transactions. It forgets what it knows of streams when they move between nodes.

@@ -29,7 +29,7 @@ use thetis_wal::object::{ObjectWal, marker};
 use thetis_wal::ownership::{
     Behind, Claimant, Expected, Identity, OwnershipError, accepts_journal_loss,
 };
-use thetis_wal::{OpenWal, Wal};
+use thetis_wal::{EngineOutage, OpenWal, Wal};
 
 use crate::clock::{SystemClock, SystemEntropy};
 use crate::directory_id::{check_finished, check_own_parts, note_directory};
@@ -124,7 +124,7 @@ pub(crate) fn assemble(
     };
     let bookkeeper = bookkeeper.map(|open| open(meta.clone(), &identity));
     let (bookkeeper, outage) = match bookkeeper.transpose() {
-        Err(error) if error.kind() == std::io::ErrorKind::NotConnected => (None, Some(error)),
+        Err(error) if let Some(outage) = EngineOutage::behind(&error) => (None, Some(outage)),
         opened => (opened.map_err(directory)?, None),
     };
     let objects =
@@ -136,16 +136,18 @@ pub(crate) fn assemble(
         Some(_) => Arc::new(it),
     });
     let engines = Engines { journal: Some(wal.clone()), bookkeeper, objects };
-    let awaits_bookkeeper = outage.is_some();
     // Catching up needs all logs.
-    if let Some(error) = outage
+    if let Some(outage) = &outage
         && (is_older || matches!(opener, Opener::Command) || Behind::read(&*meta)?.is_some())
     {
-        return Err(directory(error));
+        return Err(directory(std::io::Error::new(
+            std::io::ErrorKind::NotConnected,
+            outage.clone(),
+        )));
     }
     let store = Store::open_unloaded(engines, meta, clock, entropy, limits)?;
-    if awaits_bookkeeper {
-        thetis_stream::withhold_bookkeeper_streams(&store)?;
+    if let Some(outage) = outage {
+        thetis_stream::withhold_bookkeeper_streams(&store, outage)?;
     }
     if is_older {
         store.accept_older_journal()?;

@@ -179,7 +179,7 @@ impl Shards {
 
     /// Whether a store was opened while BookKeeper was unavailable.
     pub(crate) fn awaits_bookkeeper(&self) -> bool {
-        self.stores.read().values().any(|store| thetis_stream::awaits_bookkeeper(store))
+        self.stores.read().values().any(|store| thetis_stream::bookkeeper_outage(store).is_some())
     }
 
     /// Gives shards time to confirm after a start, so that the first topics are neither refused nor all in one shard. The

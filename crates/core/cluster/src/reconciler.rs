@@ -116,7 +116,7 @@ impl ShardReconciler {
                 let is_current =
                     is_mine && served.epoch == term.epoch && served.guard.version == *version;
                 let is_to_reopen = served.is_to_reopen(state)
-                    || served.store().is_some_and(|it| self.server.storage.is_bookkeeper_back(&it));
+                    || served.store().is_some_and(|it| crate::storage::is_bookkeeper_back(&it));
                 if is_current && !served.has_stopped() && !is_to_reopen {
                     served.readdress(state);
                     self.server.offer(served, state);

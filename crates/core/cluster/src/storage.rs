@@ -8,9 +8,9 @@ use thetis_meta::keyspace::OLDER_JOURNAL;
 use thetis_meta::{Guard, MetaStore, Write};
 use thetis_stream::{Engines, Limits, OpenError, Store};
 use thetis_types::{Home, ShardId};
-use thetis_wal::Wal;
 use thetis_wal::journal::JournalWal;
 use thetis_wal::ownership::Expected;
+use thetis_wal::{EngineOutage, Wal};
 
 use crate::Error;
 use crate::copies::CopyCheck;
@@ -113,15 +113,13 @@ impl ShardStorage {
             has_external_metadata: self.has_external_metadata,
             ..Limits::default()
         };
-        let bookkeeper = match &self.bookkeeper {
-            Some(it) if has_local_records && !(it.is_reachable)() => None,
-            Some(it) => match (it.open)(Arc::clone(&meta), &identity) {
-                Err(_) if has_local_records && !(it.is_reachable)() => None,
-                opened => Some(opened?),
-            },
-            None => None,
+        let opened = self.bookkeeper.as_ref().map(|it| (it.open)(Arc::clone(&meta), &identity));
+        let (bookkeeper, outage) = match opened.transpose() {
+            Err(error) if has_local_records => {
+                (None, Some(EngineOutage::behind(&error).ok_or(error)?))
+            }
+            opened => (opened?, None),
         };
-        let awaits_bookkeeper = self.bookkeeper.is_some() && bookkeeper.is_none();
         let mut engines = Engines { journal, bookkeeper, objects: None };
         let (clock, entropy) = (environment.clock, environment.entropy);
         if let Some(bucket) = &self.objects {
@@ -130,17 +128,17 @@ impl ShardStorage {
         }
         let store = Store::open_unloaded(engines, meta, clock, entropy, limits);
         let store = store.map_err(std::io::Error::other)?;
-        if awaits_bookkeeper {
-            thetis_stream::withhold_bookkeeper_streams(&store).map_err(std::io::Error::other)?;
+        if let Some(outage) = outage {
+            thetis_stream::withhold_bookkeeper_streams(&store, outage)
+                .map_err(std::io::Error::other)?;
         }
         Ok(store)
     }
+}
 
-    /// Whether BookKeeper is back for a store that was opened without it.
-    pub(crate) fn is_bookkeeper_back(&self, store: &Store) -> bool {
-        thetis_stream::awaits_bookkeeper(store)
-            && self.bookkeeper.as_ref().is_some_and(|it| (it.is_reachable)())
-    }
+/// Whether BookKeeper is back for a store that was opened without it.
+pub(crate) fn is_bookkeeper_back(store: &Store) -> bool {
+    thetis_stream::bookkeeper_outage(store).is_some_and(EngineOutage::has_ended)
 }
 
 /// Whether an operator has accepted that the journal of the shard with the metadata `meta` may be older.

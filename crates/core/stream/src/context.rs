@@ -13,8 +13,8 @@ use thetis_types::sync::Mutex;
 use thetis_types::{
     BrokenInvariant, Durability, Epoch, ErrorKind, Home, Profile, ShardId, StreamId, planted,
 };
-use thetis_wal::LogId;
 use thetis_wal::ownership::Note;
+use thetis_wal::{EngineOutage, LogId};
 
 use crate::earlier::SharedCalls;
 use crate::engines::Engines;
@@ -100,8 +100,8 @@ pub(crate) struct StoreContext {
     pub(crate) arrivals: ArrivalMarks,
     /// Set if the journal or BookKeeper is out of reach: the parts that needed it when the store opened.
     pub(crate) waiting: OnceLock<BTreeSet<StreamId>>,
-    /// They wait for BookKeeper.
-    pub(crate) awaits_bookkeeper: AtomicBool,
+    /// Set if they wait for BookKeeper.
+    pub(crate) bookkeeper_outage: OnceLock<EngineOutage>,
     /// See [`crate::Store::watch_replicas`].
     pub(crate) has_stale_replica: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     pub(crate) incarnation: u32,

@@ -78,7 +78,7 @@ pub use replay::replay_entries;
 pub use signal::{Listener, Signal};
 pub use state::Session;
 pub use store::{
-    NewStream, NextPart, OpenReport, Store, StreamSpec, Timekeeper, awaits_bookkeeper,
+    NewStream, NextPart, OpenReport, Store, StreamSpec, Timekeeper, bookkeeper_outage,
     earlier_parts, erase_streams, has_streams, is_journal_unused, measure_lag_records, part_record,
     plan_elsewhere, reserve_parts, was_opened, withhold_bookkeeper_streams,
 };

@@ -45,7 +45,7 @@ pub use erase::{erase_streams, has_streams};
 pub use metrics::measure_lag_records;
 pub use parts::{NextPart, earlier_parts, part_record, reserve_parts};
 pub use time::Timekeeper;
-pub use without_bookkeeper::{awaits_bookkeeper, withhold_bookkeeper_streams};
+pub use without_bookkeeper::{bookkeeper_outage, withhold_bookkeeper_streams};
 pub use without_journal::is_journal_unused;
 
 /// What opening a store found.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use thetis::{SystemClock, SystemEntropy};
 use thetis_bookkeeper::client::{self, Client, Url};
-use thetis_wal::OpenWal;
+use thetis_wal::{EngineOutage, OpenWal};
 
 use super::local::journal_options;
 use crate::Error;
@@ -19,6 +19,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long a node that has run before waits for BookKeeper before it starts without it.
 const START_WAIT_MAX: Duration = Duration::from_secs(5);
+
+const UNAVAILABLE: &str =
+    "too few bookies respond, or BookKeeper's metadata does not; check bookkeeper.url";
 
 /// BookKeeper, as `bookkeeper.url` names it.
 pub(crate) struct Bookies {
@@ -60,22 +63,12 @@ impl Bookies {
     }
 
     pub(crate) fn client(&self) -> io::Result<&Arc<Client>> {
-        self.client.get().ok_or_else(unavailable)
+        self.client.get().ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, UNAVAILABLE))
     }
 
     /// Whether an ack quorum of bookies and their metadata have responded in the last seconds. Does no I/O.
     pub(crate) fn is_reachable(&self) -> bool {
         self.client.get().is_some_and(|it| it.is_reachable())
-    }
-
-    /// Waits until that holds.
-    pub(crate) async fn reached(&self) {
-        loop {
-            tokio::time::sleep(RETRY_PAUSE).await;
-            if self.is_reachable() {
-                return;
-            }
-        }
     }
 
     pub(crate) fn for_cluster(self: Arc<Self>, settings: &Settings) -> thetis_cluster::BookKeeper {
@@ -86,25 +79,32 @@ impl Bookies {
         }
     }
 
-    /// Opens journals there. The error is of the kind `NotConnected` if the cause is that BookKeeper is unavailable.
+    /// Opens journals there.
     pub(crate) fn ledgers(self: &Arc<Self>, settings: &Settings) -> OpenWal {
         let (bookies, options) = (Arc::clone(self), journal_options(settings));
         Arc::new(move |meta, identity| {
-            let client =
-                bookies.client.get().filter(|it| it.is_reachable()).ok_or_else(unavailable)?;
+            let client = bookies.client.get().filter(|it| it.is_reachable());
+            let client = client.ok_or_else(|| bookies.outage(UNAVAILABLE))?;
             thetis_bookkeeper::open(client, meta, identity, options.clone()).map_err(|error| {
-                match client.is_reachable() {
-                    true => error,
-                    false => io::Error::new(io::ErrorKind::NotConnected, error),
-                }
+                if client.is_reachable() { error } else { bookies.outage(&error.to_string()) }
             })
         })
     }
+
+    /// The error of an opening while BookKeeper as a whole is unavailable.
+    fn outage(self: &Arc<Self>, why: &str) -> io::Error {
+        let bookies = Arc::clone(self);
+        EngineOutage::error(why.to_owned(), move || bookies.is_reachable())
+    }
 }
 
-fn unavailable() -> io::Error {
-    let what = "too few bookies respond, or BookKeeper's metadata does not; check bookkeeper.url";
-    io::Error::new(io::ErrorKind::NotConnected, what)
+pub(crate) async fn await_end(outage: &EngineOutage) {
+    loop {
+        tokio::time::sleep(RETRY_PAUSE).await;
+        if outage.has_ended() {
+            return;
+        }
+    }
 }
 
 fn keep_connecting(

@@ -112,7 +112,10 @@ impl LedgerFile {
                 Some(ledger) if owned.is_read_only => {
                     ledgers.push(owned.client.as_if_recovered(ledger)?)
                 }
-                Some(ledger) => ledgers.push(owned.client.recover(ledger)?),
+                Some(ledger) => {
+                    let recovered = owned.client.recover(ledger.clone());
+                    ledgers.push(recovered.inspect_err(|_| file.note_absent(&ledger))?);
+                }
                 None if loss.ledgers.contains(&id) => {}
                 None => return Err(file.noted(Error::NoLedger(id)).into()),
             }
@@ -158,6 +161,13 @@ impl LedgerFile {
         error
     }
 
+    /// Keeps the bookies that an opening may have to wait for.
+    fn note_absent(&self, ledger: &Ledger) {
+        let bookies = &self.owned.client.bookies;
+        let absent = ledger.bookies().into_iter().filter(|name| !bookies.responds(name));
+        self.owned.absent.lock().extend(absent);
+    }
+
     fn fetch(&self, places: impl IntoIterator<Item = Place>) -> io::Result<BTreeMap<Place, Bytes>> {
         let (mut found, mut missing) = (BTreeMap::new(), BTreeMap::<i64, Vec<i64>>::new());
         for place in places {
@@ -168,8 +178,9 @@ impl LedgerFile {
         }
         for (id, entries) in missing {
             let mut ledger = self.ledgers.lock().get(&id).cloned().ok_or(Error::NoLedger(id))?;
+            let read = self.owned.client.read(&mut ledger, &entries);
             for entry in
-                self.owned.client.read(&mut ledger, &entries).map_err(|it| self.noted(it))?
+                read.inspect_err(|_| self.note_absent(&ledger)).map_err(|it| self.noted(it))?
             {
                 self.cache.lock().keep((id, entry.id), &entry.data);
                 found.insert((id, entry.id), entry.data);

@@ -76,6 +76,8 @@ pub(crate) struct Owned {
     pub(crate) acknowledged: Mutex<BTreeMap<i64, i64>>,
     /// Ledgers that BookKeeper was found to lack, although a file needs them.
     pub(crate) missing: Mutex<BTreeSet<i64>>,
+    /// Bookies that did not respond when a ledger of theirs could not be recovered or read.
+    pub(crate) absent: Mutex<BTreeSet<String>>,
     /// Set while the journal reclaims space. It may begin a file on full bookies then, for its copies and marks.
     pub(crate) is_reclaiming: AtomicBool,
     /// The writers of ledgers that get no more entries, but could not be closed yet.
@@ -131,6 +133,7 @@ impl Owned {
             in_use: Mutex::default(),
             acknowledged: Mutex::default(),
             missing: Mutex::default(),
+            absent: Mutex::default(),
             is_reclaiming: AtomicBool::new(false),
             unclosed: Mutex::default(),
             collecting: Mutex::default(),

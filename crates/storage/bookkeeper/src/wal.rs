@@ -14,7 +14,9 @@ use thetis_types::measure::{Figure, Samples};
 use thetis_types::{Durability, Fault, FaultCode, StreamId};
 use thetis_wal::journal::{JournalWal, Medium};
 use thetis_wal::ownership::{Expected, Identity, Lineage, NameBinding, Note, OwnershipError};
-use thetis_wal::{AppendError, Candidate, FlushError, Log, LogId, Reclaimed, RecoveredLog, Wal};
+use thetis_wal::{
+    AppendError, Candidate, EngineOutage, FlushError, Log, LogId, Reclaimed, RecoveredLog, Wal,
+};
 
 use crate::admit::{admit, node_name};
 use crate::client::Client;
@@ -48,7 +50,8 @@ struct LedgerWal {
 /// Opens the journal that the store with this metadata has in BookKeeper, and fences its earlier writers.
 ///
 /// # Errors
-/// The store is a copy, or all its ledgers are missing. Or BookKeeper or the metadata is away; call again.
+/// The store is a copy, or all its ledgers are missing. Or BookKeeper or the metadata is away; call again. If the bookies of a
+/// ledger are, the error is an [`EngineOutage`].
 pub fn open(
     client: &Arc<Client>,
     meta: Arc<dyn MetaStore>,
@@ -59,12 +62,11 @@ pub fn open(
     // A large file costs no more to begin than a small one, and a file takes one change at a time.
     let options =
         Options { first_file_bytes: options.file_bytes, flushes_in_flight_max: 1, ..options };
-    let failed =
-        |error: &dyn Display| io::Error::other(format!("its journal in BookKeeper: {error}"));
-    let loss = Loss::find(&owned).map_err(|error| failed(&error))?;
+    let loss = Loss::find(&owned).map_err(|error| open_error(&owned, &error))?;
     let refusal = loss.refusal.clone();
     let disk = Arc::new(LedgerDisk::new(Arc::clone(&owned), loss));
-    let (journal, _) = JournalWal::open(disk.clone(), options).map_err(|error| failed(&error))?;
+    let (journal, _) =
+        JournalWal::open(disk.clone(), options).map_err(|error| open_error(&owned, &error))?;
     let journal = journal.on(&MEDIUM);
     // A store that has taken over the ledgers of another id would find that id in the stamps.
     if owned.listing.store == node_name(identity.id()?) {
@@ -80,6 +82,20 @@ pub fn open(
         checked: Mutex::default(),
         refusal,
     }))
+}
+
+/// Other bookies cannot stand in for those of an existing ledger, so only the return of one of them ends such an outage.
+fn open_error(owned: &Owned, error: &dyn Display) -> io::Error {
+    let (why, absent) =
+        (format!("its journal in BookKeeper: {error}"), owned.absent.lock().clone());
+    if absent.is_empty() {
+        return io::Error::other(why);
+    }
+    let names = Vec::from_iter(absent.iter().map(String::as_str)).join(", ");
+    let client = Arc::clone(&owned.client);
+    EngineOutage::error(format!("{why}; start these bookies: {names}"), move || {
+        client.is_reachable() && absent.iter().any(|name| client.bookies.responds(name))
+    })
 }
 
 impl LedgerWal {

@@ -14,6 +14,7 @@ mod error;
 pub mod journal;
 pub mod memory;
 pub mod object;
+mod outage;
 pub mod ownership;
 pub mod reference;
 mod space;
@@ -28,6 +29,7 @@ use thetis_types::{
 };
 
 pub use error::{AppendError, FlushError, ReadError};
+pub use outage::EngineOutage;
 use ownership::{Identity, Lineage, Note, OwnershipError};
 pub use space::{Bill, Candidate, Hold, Spending};
 pub use thetis_journal::{Append, Backoff, EntryHeader, EntrySummary, Position, Priority};
@@ -36,7 +38,8 @@ pub use thetis_object::{Request, billing, metered::Purpose};
 /// A callback that runs when a position is safe, or when it can no longer become safe.
 pub type Then = Box<dyn FnOnce(Result<(), FlushError>) + Send>;
 
-/// Opens an engine that keeps its own records in the given metadata store, for that opening of the store.
+/// Opens an engine that keeps its own records in the given metadata store, for that opening of the store. If its servers are
+/// unavailable, the error is an [`EngineOutage`].
 pub type OpenWal = Arc<
     dyn Fn(Arc<dyn thetis_meta::MetaStore>, &Arc<Identity>) -> std::io::Result<Arc<dyn Wal>>
         + Send

@@ -9,7 +9,7 @@ use thetis_meta::{Item, KeyRange, PAGE_ITEMS_MAX, Write, delete_under, write_all
 use thetis_types::clock::EverySecond;
 use thetis_types::{StreamId, set_of};
 
-use super::{OpenReport, Store, Unloaded, awaits_bookkeeper};
+use super::{OpenReport, Store, Unloaded, bookkeeper_outage};
 use crate::context::StoreContext;
 use crate::context::log_list::UNCOPIED;
 use crate::error::{OpenError, Refusal, StreamError};
@@ -76,7 +76,8 @@ impl Store {
             return Err(StreamError::Refused { stream: id, why: Refusal::Withheld });
         }
         // One that is not withheld was created since the store opened, so it is empty.
-        if self.shared.engines.lacks_bookkeeper(record.profile) && !awaits_bookkeeper(self) {
+        if self.shared.engines.lacks_bookkeeper(record.profile) && bookkeeper_outage(self).is_none()
+        {
             let why = Refusal::NoBookKeeper { profile: record.profile };
             return Err(StreamError::Refused { stream: id, why });
         }
@@ -140,7 +141,8 @@ impl Store {
                 OpenError::Record { what: id.to_string(), detail: error.to_string() }
             })?;
             if record.lifecycle != Lifecycle::Deleting {
-                if self.shared.engines.lacks_bookkeeper(record.profile) && !awaits_bookkeeper(self)
+                if self.shared.engines.lacks_bookkeeper(record.profile)
+                    && bookkeeper_outage(self).is_none()
                 {
                     let detail = "it is in BookKeeper; set bookkeeper.url again".to_owned();
                     let what = format!("{id} ({})", record.label);

@@ -75,7 +75,7 @@ impl Store {
             calls: SharedCalls::default(),
             arrivals: ArrivalMarks::default(),
             waiting: OnceLock::new(),
-            awaits_bookkeeper: AtomicBool::new(false),
+            bookkeeper_outage: OnceLock::new(),
             resolved: ResolvedAttempts::default(),
             has_stale_replica: OnceLock::new(),
             incarnation: 0,

@@ -1,9 +1,8 @@
 //! A store that is opened while BookKeeper is unavailable. Its streams there are withheld until the next opening, and the
 //! others are served.
 
-use std::sync::atomic::Ordering;
-
 use thetis_types::{Fault, FaultCode, Home, set_of};
+use thetis_wal::EngineOutage;
 
 use super::Store;
 use super::without_journal::live_records;
@@ -13,26 +12,22 @@ use crate::error::OpenError;
 ///
 /// # Errors
 /// Metadata failed or cannot be understood. The store must not be used; open it again.
-pub fn withhold_bookkeeper_streams(store: &Store) -> Result<(), OpenError> {
+pub fn withhold_bookkeeper_streams(store: &Store, outage: EngineOutage) -> Result<(), OpenError> {
     let mut records = live_records(&*store.shared.meta)?;
     records.retain(|(id, it)| it.chain(*id).iter().any(|it| it.home == Home::BookKeeper));
     store.shared.waiting.get_or_init(|| set_of(records.into_iter().map(|(id, _)| id)));
-    store.shared.awaits_bookkeeper.store(true, Ordering::Relaxed);
+    store.shared.bookkeeper_outage.get_or_init(|| outage);
     Ok(())
 }
 
-/// Whether the store has to be opened again once BookKeeper is back.
+/// Why the store was opened without BookKeeper. It has to be opened again once that outage has ended.
 #[must_use]
-pub fn awaits_bookkeeper(store: &Store) -> bool {
-    store.shared.awaits_bookkeeper.load(Ordering::Relaxed)
+pub fn bookkeeper_outage(store: &Store) -> Option<&EngineOutage> {
+    store.shared.bookkeeper_outage.get()
 }
 
 pub(super) fn bookkeeper_fault(store: &Store) -> Option<Fault> {
-    awaits_bookkeeper(store).then(|| {
-        let what = format!(
-            "too few bookies respond, or their metadata does not, so {} serves only the topics that are not in BookKeeper",
-            store.limits().shard
-        );
-        Fault::new(FaultCode::BookKeeperDegraded, "bookkeeper", what)
-    })
+    let (outage, shard) = (bookkeeper_outage(store)?, store.limits().shard);
+    let what = format!("{shard} serves only the topics that are not in BookKeeper: {outage}");
+    Some(Fault::new(FaultCode::BookKeeperDegraded, "bookkeeper", what))
 }

@@ -239,6 +239,11 @@ impl Bookies {
         self.list().registered().any(|it| it == name) && self.standing(name) != Standing::Failed
     }
 
+    /// Whether it is registered, and has responded in the last seconds. Does no I/O.
+    pub(crate) fn responds(&self, name: &str) -> bool {
+        self.list().registered().any(|it| it == name) && self.get(name).is_responding(SILENCE_MAX)
+    }
+
     pub(crate) fn states(&self) -> BTreeMap<String, BookieState> {
         let list = self.list();
         let state = |name: &String| BookieState {
