@@ -12,7 +12,7 @@ use thetis_e2e::server::Server;
 use thetis_e2e::skip;
 use thetis_e2e::wait::{eventually, such_that};
 
-fn guarded_node(login: &Path) -> Builder {
+pub(crate) fn guarded_node(login: &Path) -> Builder {
     let flags = [&format!("--access-admin-file={}", login.display()), "--access-enforce-acls=true"];
     Server::builder().login("root", "secret").flags(flags)
 }

@@ -10,6 +10,7 @@ use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
 use thetis_e2e::wire::requests::{EARLIEST, LATEST};
 use thetis_e2e::wire::{Connection, code};
 
+use crate::revoked::guarded_node;
 use crate::text::Client;
 
 /// New id, offsets from 0, nothing of the old one, and the group's commits for it are gone.
@@ -176,6 +177,31 @@ fn a_place_in_a_topic_with_segments_is_one_offset() {
     assert_eq!(records("consume log"), Vec::from_iter(23..32));
     command("topic trim log --before end-3");
     assert_eq!(records("consume log"), [29, 30, 31]);
+}
+
+#[test]
+fn a_place_in_segments_is_not_guessed_without_the_right_to_the_settings() {
+    let files = tempfile::tempdir().unwrap();
+    let login = files.path().join("root");
+    std::fs::write(&login, "root:secret").unwrap();
+    let server = guarded_node(&login).listen(&[Text, Admin]).start();
+    let allow = |operations: &str| {
+        let acl = format!("--user ANONYMOUS --topic log --operation {operations}");
+        server.await_command(&format!("acl add {acl} --login {}", login.display()));
+    };
+    allow("create,read,write");
+    let mut text = Client::connect(&server);
+    assert_eq!(text.ask("REGISTER log segment=10"), "OK");
+    (0..12).for_each(|at| assert_eq!(text.ask(&format!("PUT log {at}")), "OK"));
+    let last = || {
+        let words = ["log", "--from", "end-1", "--server", server.bootstrap()];
+        run("consume").args(words).output().unwrap()
+    };
+    let refused = last();
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(refused.stdout.is_empty() && said.contains("configuration of log"), "{refused:?}");
+    allow("describe_configs");
+    assert_eq!(last().stdout, b"11\n");
 }
 
 fn append(connection: &mut Connection, topic: &str, count: usize, value: &[u8]) {

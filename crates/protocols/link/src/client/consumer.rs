@@ -106,7 +106,8 @@ impl Client {
     /// Where `place` is in each partition of `topic` that `wanted` names. The segments of a text topic count as one partition.
     ///
     /// # Errors
-    /// [`ClientError::OffsetOutOfRange`] for an offset that a partition does not have.
+    /// [`ClientError::OffsetOutOfRange`] for an offset that a partition does not have. A topic that seems to have segments
+    /// needs the right to read its settings.
     pub fn positions(
         &mut self,
         topic: &Topic,
@@ -119,7 +120,7 @@ impl Client {
             Start::Time(time) => self.offsets_at(topic, wanted, time)?,
             _ => BTreeMap::new(),
         };
-        let shared = self.offset_across_segments(topic, place, &starts, &ends);
+        let shared = self.offset_across_segments(topic, place, &starts, &ends)?;
         let mut positions = BTreeMap::new();
         for partition in wanted {
             let start = starts.get(partition).copied().unwrap_or(0);
@@ -155,20 +156,29 @@ impl Client {
         place: Start,
         starts: &BTreeMap<i32, i64>,
         ends: &BTreeMap<i32, i64>,
-    ) -> Option<i64> {
-        let (first, end) = (*starts.values().next()?, *ends.values().last()?);
+    ) -> Result<Option<i64>, ClientError> {
+        let (Some(&first), Some(&end)) = (starts.values().next(), ends.values().last()) else {
+            return Ok(None);
+        };
         let offset = match place {
             Start::BeforeEnd(count) => end.saturating_sub(count),
             Start::Offset(offset) if (first..=end).contains(&offset) => offset,
-            _ => return None,
+            _ => return Ok(None),
         };
         // This spares other topics the request for their settings.
-        let mut joints = ends.values().zip(starts.values().skip(1));
-        if starts.len() < 2 || end == 0 || joints.any(|(end, next_start)| end > next_start) {
-            return None;
+        let joints = || ends.values().zip(starts.values().skip(1));
+        if starts.len() < 2 || end == 0 || joints().any(|(end, next_start)| end > next_start) {
+            return Ok(None);
         }
-        let configs = self.topic_configs(&topic.name, false).ok()?;
-        configs.contains_key(SEGMENT_RECORDS).then_some(offset)
+        let mut closed = starts.values().zip(joints());
+        let is_continued = closed.any(|(start, (end, next))| start < end && end == next);
+        match self.topic_configs(&topic.name, false) {
+            Ok(configs) => Ok(configs.contains_key(SEGMENT_RECORDS).then_some(offset)),
+            // A guess could skip records.
+            Err(error) if is_continued => Err(error),
+            // Reading any other topic needs no right to its settings.
+            Err(_) => Ok(None),
+        }
     }
 }
 
