@@ -180,6 +180,23 @@ fn a_place_in_a_topic_with_segments_is_one_offset() {
 }
 
 #[test]
+fn a_consumer_skips_nothing_when_a_later_segment_takes_its_partition() {
+    let server = Server::builder().listen(&[Text]).flags(["--maintenance-interval=1s"]).start();
+    let mut text = Client::connect(&server);
+    assert_eq!(text.ask("REGISTER log segment=5"), "OK");
+    (0..12).for_each(|at| assert_eq!(text.ask(&format!("PUT log {at}")), "OK"));
+    assert!(text.ask("TRIM log 10").starts_with("OK"));
+    let mut connection = server.connect();
+    eventually("the third segment is partition 1", || {
+        connection.list_offset_once("log", 1, LATEST).offset == 12
+    });
+    let fetched = connection.fetch_now("log", 1, 7);
+    assert_eq!((fetched.code, fetched.batches[0].base_offset), (code::NONE, 10));
+    assert!(text.ask("TRIM log 11").starts_with("OK"));
+    assert_eq!(connection.fetch_now("log", 1, 10).code, code::OFFSET_OUT_OF_RANGE);
+}
+
+#[test]
 fn a_place_in_segments_is_not_guessed_without_the_right_to_the_settings() {
     let files = tempfile::tempdir().unwrap();
     let login = files.path().join("root");

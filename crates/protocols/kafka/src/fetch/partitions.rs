@@ -73,6 +73,7 @@ impl Partitions {
                 if slot.is_outdated(removals) {
                     slot.replace(find(key.1), removals);
                 }
+                slot.wanted.enter_segment(fetcher);
             }
         }
         for topic in &request.forgotten_topics_data {
@@ -289,6 +290,7 @@ impl Slot {
         let removals = fetcher.partitions.removals();
         if self.is_outdated(removals) {
             self.replace(self.key.0.partitions(fetcher)(self.key.1), removals);
+            self.wanted.enter_segment(fetcher);
         }
     }
 

@@ -118,6 +118,21 @@ impl WantedPartition {
         Ok(found)
     }
 
+    /// Moves a position that lies before a text topic's segment to the segment's first record. When trimmed segments are removed,
+    /// later ones take their partition numbers, and the client's positions stay. A reset to `latest` would skip records.
+    pub(super) fn enter_segment(&mut self, fetcher: &Fetcher) {
+        let (Ok(found), Some(from)) = (&self.found, self.start()) else { return };
+        let first = found.stream().trim_offset();
+        if from < first
+            && let Some(topic) = self.topic.topic(fetcher)
+            && let Some(segments) = topic.segments()
+            && let Some(index) = segments.streams().iter().position(|it| it.id() == found.stream().id())
+            && from.0 < segments.all()[index].start
+        {
+            self.asked.fetch_offset = first.0.cast_signed();
+        }
+    }
+
     pub(super) fn leave_unconverted(&mut self) {
         if matches!(self.route, Route::Direct) {
             self.route = Route::Unconverted;
