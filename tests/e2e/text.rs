@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::thread;
 use std::time::Duration;
 
-use thetis_e2e::builder::Listener::Text;
+use thetis_e2e::builder::Listener::{Admin, Text};
 use thetis_e2e::repository;
 use thetis_e2e::server::{Server, Stop, program};
 use thetis_text::client::Error;
@@ -181,6 +181,7 @@ fn a_command_can_be_given_as_arguments() {
     assert_eq!(done(&["put", "t", "one  order", "--json", "-x"]), ("OK\n".to_owned(), Some(0)));
     assert_eq!(done(&["get", "t"]), ("OK one  order --json -x\n".to_owned(), Some(0)));
     assert_eq!(done(&["--json", "get", "t"]), ("{\"status\":\"EMPTY\"}\n".to_owned(), Some(0)));
+    assert_eq!(done(&["put", "t", "x", "--dry-run", "--json"]).1, Some(2));
     let (state, code) = done(&["state", "t"]);
     assert!(state.contains("\"end\": 1") && code == Some(0), "{state}");
     let (metrics, code) = done(&["metrics"]);
@@ -190,6 +191,20 @@ fn a_command_can_be_given_as_arguments() {
     server.stop(Stop::Term);
     let unreachable = repl(&server, &["get", "t"], "");
     assert_eq!(unreachable.status.code(), Some(4));
+}
+
+#[test]
+fn a_look_at_a_topic_does_not_fix_where_its_queue_begins() {
+    let server = Server::builder().listen(&[Text, Admin]).flags(["--topic-undo=1h"]).start();
+    let mut client = Client::connect(&server);
+    for (topic, option) in [("plain", ""), ("segmented", " segment=2")] {
+        assert_eq!(client.ask(&format!("REGISTER {topic}{option}")), "OK");
+        (0..5).for_each(|at| assert_eq!(client.ask(&format!("PUT {topic} {at}")), "OK"));
+        assert!(client.ask(&format!("TRIM {topic} 4")).starts_with("OK"));
+        assert!(client.ask(&format!("STATE {topic}")).contains("\"queue\":4"));
+        server.await_command(&format!("topic restore {topic}"));
+        assert_eq!(client.ask(&format!("GET {topic}")), "OK 0");
+    }
 }
 
 /// Exit code 1 would say that it did not happen.

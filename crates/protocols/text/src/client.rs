@@ -160,8 +160,16 @@ impl Refusal {
 pub struct Client {
     /// Nothing once it broke: a late answer must never be taken for the next request's.
     socket: Option<Socket>,
-    /// Whether the frames of a FOLLOW are still to come.
-    is_following: bool,
+    following: FollowState,
+}
+
+/// Which frames of a FOLLOW are still to come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum FollowState {
+    Ended,
+    Running,
+    /// Only the `END` that follows an error.
+    Failed,
 }
 
 impl Client {
@@ -193,7 +201,7 @@ impl Client {
     ) -> Result<Client, Error> {
         let unreachable = |error| Error::Unreachable { host: host.to_owned(), port, error };
         let socket = Socket::connect(host, port, tls).map_err(unreachable)?;
-        let mut client = Client { socket: Some(socket), is_following: false };
+        let mut client = Client { socket: Some(socket), following: FollowState::Ended };
         client.set_wait(Some(wait))?;
         match Refusal::of(&client.ask(b"HELLO")?) {
             Some(refusal) if refusal.word() == "unauthenticated" => Err(Error::Refused(refusal)),
@@ -225,19 +233,29 @@ impl Client {
             );
             return Err(Error::Unsent { fault });
         }
+        if self.following == FollowState::Failed {
+            self.receive()?;
+        }
         self.on_socket(|socket| socket.write_all(&frame(body)).and_then(|()| socket.flush()))?;
-        self.is_following |= body.starts_with(b"FOLLOW ");
-        self.receive()
+        let answer = self.receive()?;
+        if body.starts_with(b"FOLLOW ") && answer.starts_with(b"OK") {
+            self.following = FollowState::Running;
+        }
+        Ok(answer)
     }
 
     /// Waits for an answer without sending a request, for FOLLOW. Until its `END` or an error has been received, all calls
-    /// but this and [`Client::ask`] fail with [`Error::Unsent`].
+    /// but this and [`Client::ask`] fail with [`Error::Unsent`]. The next request discards the `END` that follows an error.
     ///
     /// # Errors
     /// The connection broke.
     pub fn receive(&mut self) -> Result<Bytes, Error> {
         let answer = self.on_socket(receive)?;
-        self.is_following &= !answer.starts_with(b"END") && !answer.starts_with(b"ERR ");
+        if answer.starts_with(b"END") {
+            self.following = FollowState::Ended;
+        } else if answer.starts_with(b"ERR ") && self.following == FollowState::Running {
+            self.following = FollowState::Failed;
+        }
         Ok(answer)
     }
 
@@ -398,7 +416,7 @@ impl Client {
 
     /// The answer to a request, if it is no refusal.
     fn answer(&mut self, request: &[u8]) -> Result<Bytes, Error> {
-        if self.is_following {
+        if self.following == FollowState::Running {
             let fault = "FOLLOW is running; send STOP, and receive until END".to_owned();
             return Err(Error::Unsent { fault });
         }

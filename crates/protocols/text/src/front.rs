@@ -365,6 +365,12 @@ impl Front {
         Ok(queue)
     }
 
+    /// Where the next GET begins, if there has been one. Creates no queue, which would miss records that are restored later.
+    pub(crate) fn queue_position(&self, stream: &Stream, end: Offset) -> Result<Option<Offset>, Error> {
+        let exists = self.cursors_of(stream)?.get(stream.id(), QUEUE).is_some();
+        exists.then(|| Ok(self.queue(stream, end)?.position())).transpose()
+    }
+
     /// Deletes the queue of a topic, so that the next GET begins at the start. False if there is none. Blocks.
     pub(crate) fn forget_queue(&self, stream: &Stream) -> Result<bool, Error> {
         let cursors = self.cursors_of(stream)?;

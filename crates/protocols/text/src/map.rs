@@ -370,7 +370,8 @@ fn state(front: &Front, topic: &str) -> Result<Reply, Error> {
     });
     // A queue is a topic's, not a segment's.
     if names::split(topic).is_none() {
-        state["queue"] = front.queue(&stream, stream.committed_end())?.position().0.into();
+        let position = front.queue_position(&stream, stream.committed_end())?;
+        state["queue"] = position.unwrap_or(stream.trim_offset()).0.into();
     }
     Ok(Reply::bare(state.to_string()))
 }

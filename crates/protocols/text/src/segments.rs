@@ -429,9 +429,10 @@ impl<'a> Segments<'a> {
         state["last_sealed_entry_offset"] = open.start.into();
         state["sealed_segments"] = counts.collect::<Map<_, _>>().into();
         state["segment_leaders"] = leaders.collect::<Map<_, _>>().into();
-        state["start"] = self.first_from(name, Offset(0)).await?.0.into();
-        let queue = self.front.queue(&self.first(name)?, Offset(u64::MAX))?;
-        state["queue"] = queue.position().0.into();
+        let start = self.first_from(name, Offset(0)).await?;
+        let position = self.front.queue_position(&self.first(name)?, Offset(u64::MAX))?;
+        state["start"] = start.0.into();
+        state["queue"] = position.unwrap_or(start).0.into();
         Ok(Reply::bare(state.to_string()))
     }
 

@@ -76,6 +76,23 @@ async fn calls_have_typed_answers() {
     node.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_end_of_a_failed_follow_answers_no_later_request() {
+    let node = Node::start(Settings::default()).await;
+    let address = node.address;
+    blocking(move || {
+        let mut client = connect(address);
+        assert_eq!(client.ask(b"REGISTER t segment=5").unwrap(), "OK");
+        assert_eq!(client.ask(b"FOLLOW t end").unwrap(), "OK 0");
+        assert_eq!(connect(address).ask(b"DROP t").unwrap(), "OK");
+        assert!(client.receive().unwrap().starts_with(b"ERR "));
+        client.register("u", None).unwrap();
+        assert_eq!(refused(client.put("missing", "x")), ErrorKind::NotFound);
+    })
+    .await;
+    node.stop().await;
+}
+
 /// A space in a topic would append to another topic.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_the_server_would_misread_is_not_sent() {
