@@ -37,6 +37,7 @@ impl Group {
         let (mut records, mut offsets, mut codes) = (Vec::new(), Vec::new(), Vec::new());
         for OffsetCommitTopic { name: topic, partitions, .. } in &commit.topics {
             let mut of_topic = Vec::with_capacity(partitions.len());
+            let awaits_bucket = commit.transaction.is_none() && turn.topics.commits_to_bucket(topic);
             for asked in partitions {
                 let partition = asked.partition_index;
                 let metadata = asked.committed_metadata.as_deref().unwrap_or_default();
@@ -56,7 +57,7 @@ impl Group {
                     commit_timestamp_ms: turn.now.wall_ms,
                     expire_timestamp_ms,
                 };
-                if commit.transaction.is_none() && repeat(self, turn, (topic, partition), &value) {
+                if awaits_bucket && repeat(self, turn, (topic, partition), &value) {
                     continue;
                 }
                 let key = match commit.transaction {
@@ -67,6 +68,9 @@ impl Group {
                 };
                 records.push(Record { key, value: Some(record::offset_value(&value)) });
                 self.offsets.begin(topic, partition);
+                if awaits_bucket {
+                    self.offsets.await_bucket(topic, partition);
+                }
                 offsets.push((self.offset_name(topic, partition), value));
             }
             codes.push((topic.clone(), of_topic));
@@ -267,7 +271,6 @@ fn repeat(group: &mut Group, turn: &Turn<'_>, name: (&str, i32), value: &OffsetV
     // It would have to supersede the offset of an open transaction.
     group.in_transactions.is_empty()
         && !group.is_settling
-        && turn.topics.commits_to_bucket(name.0)
         && group.offsets.repeat(name, value, age_ms_max)
 }
 

@@ -26,6 +26,8 @@ pub(super) struct Slot {
     pub(super) moved_ms: i64,
     /// The time in its last record. A repeated commit may leave a later one in `committed`.
     written_ms: i64,
+    /// Whether its last record is known to have waited for the bucket. The topic's profile may have been another one then.
+    is_in_bucket: bool,
 }
 
 /// Offsets by topic and partition. No inner map is empty.
@@ -95,7 +97,14 @@ impl OffsetTable {
 
     /// Notes that a record about a partition is under way.
     pub(super) fn begin(&mut self, topic: &str, partition: i32) {
-        self.slot(topic, partition).in_flight += 1;
+        let slot = self.slot(topic, partition);
+        slot.in_flight += 1;
+        slot.is_in_bucket = false;
+    }
+
+    /// Notes that the record which was just begun settles only once the bucket has it.
+    pub(super) fn await_bucket(&mut self, topic: &str, partition: i32) {
+        self.slot(topic, partition).is_in_bucket = true;
     }
 
     /// A record begun before has settled. If it `takes_effect`, `value` is the partition's offset, or it has none.
@@ -108,13 +117,15 @@ impl OffsetTable {
     ) {
         let slot = self.slot(topic, partition);
         slot.in_flight = slot.in_flight.checked_sub(1).expect("each record settles once");
+        slot.is_in_bucket &= takes_effect;
         match takes_effect {
             true => self.set(topic, partition, value),
             false => self.prune(topic, partition),
         }
     }
 
-    /// Takes the time of `value` without a record, if nothing else in it is new and the last record is younger than `age_ms_max`.
+    /// Takes the time of `value` without a record, if nothing else in it is new, and the last record is in the bucket and younger
+    /// than `age_ms_max`.
     pub(super) fn repeat(
         &mut self,
         (topic, partition): (&str, i32),
@@ -122,7 +133,7 @@ impl OffsetTable {
         age_ms_max: u64,
     ) -> bool {
         let slot = self.topics.get_mut(topic).and_then(|it| it.get_mut(&partition));
-        let Some(Slot { committed: Some(known), in_flight: 0, written_ms, .. }) = slot else {
+        let Some(Slot { committed: Some(known), in_flight: 0, written_ms, is_in_bucket: true, .. }) = slot else {
             return false;
         };
         let is_repeat = (known.offset, known.leader_epoch, &known.metadata)

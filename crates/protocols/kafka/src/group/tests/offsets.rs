@@ -416,6 +416,7 @@ fn a_repeated_commit_reaches_a_bucket_once_an_hour() {
     let is_written = |s: &mut Scene, at| ask_commit(s, own(0, at)).contains("log: ");
     assert_eq!([5, 5].map(|at| is_written(&mut s, at)), [true, true]);
     s.topics.are_in_bucket.store(true, std::sync::atomic::Ordering::Relaxed);
+    assert!(is_written(&mut s, 5), "the earlier records are not in the bucket");
     assert_eq!(ask_commit(&mut s, own(0, 5)), "c: commit t-0:None\n");
     for expected in [false, true, false] {
         s.pass(35 * 60_000);
