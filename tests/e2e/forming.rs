@@ -150,6 +150,25 @@ fn a_replacement_may_lose_its_disk_before_its_predecessor_is_removed() {
 }
 
 #[test]
+fn a_new_node_does_not_raise_the_quorum_while_a_voter_is_away() {
+    let mut nodes = [(); 4].map(|()| node());
+    let founder = nodes[0].address(Peer).to_owned();
+    for node in &mut nodes[..3] {
+        serve(node, &["--join", &founder]);
+        await_ready(node);
+    }
+    await_voters(&nodes[0], &[1, 2, 3]);
+    nodes[2].stop(Stop::Kill);
+    nodes[0].await_health("node 3 is unavailable");
+    serve(&mut nodes[3], &["--join", &founder]);
+    await_ready(&nodes[3]);
+    nodes[3].stop(Stop::Kill);
+    nodes[0].await_command("cluster remove 3 --force");
+    nodes[3].start_again();
+    await_voters(&nodes[0], &[1, 2, 4]);
+}
+
+#[test]
 fn a_second_cluster_on_a_lost_disk_stops_when_the_first_one_calls() {
     let [mut founder, mut old, mut new] = [(); 3].map(|()| node());
     let secret = founder.data().unwrap().with_file_name("secret");

@@ -73,6 +73,15 @@ impl OperatorActions {
         Ok(state.nodes.iter().find(|(_, record)| record.name == name).map(|(node, _)| *node))
     }
 
+    /// Whether one of the nodes with these names has lost its lease.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn is_any_away(&self, names: &[u64]) -> Result<bool, Error> {
+        let state = self.local.read_state()?;
+        Ok(state.nodes.iter().any(|(node, it)| names.contains(&it.name) && !state.alive.contains(node)))
+    }
+
     /// Forgets a node that is gone for good: its replicas are made elsewhere at once.
     ///
     /// # Errors

@@ -222,7 +222,8 @@ impl Clustered {
 }
 
 /// A new node takes over the vote of the one at whose address it has joined. Beside it, the quorum would grow, and the
-/// loss of the new node would cost a cluster of three its majority.
+/// loss of the new node would cost a cluster of three its majority. For the same reason it does not raise the quorum while a
+/// voter is away; the balancer gives it a vote later.
 fn take_vote(metadata: &Metadata, cluster: &Cluster, data: &Path) -> Result<(), Error> {
     if Origin::read(data)? == Some(Origin::Joined)
         && cluster.catalog().view().level >= Level::ONE_PORT
@@ -230,7 +231,11 @@ fn take_vote(metadata: &Metadata, cluster: &Cluster, data: &Path) -> Result<(), 
     {
         tracing::warn!(%error, "the node that this one replaces keeps its vote until it is removed");
     }
-    metadata.take_vote();
+    let voters = metadata.voters();
+    let raises_quorum = voters.len() % 2 == 1;
+    if !(raises_quorum && cluster.operator.is_any_away(&voters).unwrap_or(true)) {
+        metadata.take_vote();
+    }
     Ok(())
 }
 

@@ -212,6 +212,35 @@ impl Leader {
         let _ = self.raft.wait(Some(WORK_MAX)).metrics(is_seen, "the new members").await;
     }
 
+    /// Refuses a change after which too few voters would respond. It would take effect at once, and could never be committed
+    /// or undone.
+    async fn check_new_voters(&self, change: &MembersChange) -> Result<(), Failure> {
+        let mut voters = set_of(self.raft.voter_ids());
+        let is_changed = match change {
+            MembersChange::Promote(member) => voters.insert(member.0),
+            MembersChange::Demote(member) | MembersChange::Remove(member) => voters.remove(&member.0),
+            MembersChange::Add(..) | MembersChange::Move(..) => false,
+        };
+        // The library refuses the last voter's removal in its own words.
+        if !is_changed || voters.is_empty() {
+            return Ok(());
+        }
+        let have_quorum = |metrics: &RaftMetrics<Types>| {
+            let heard = |voter: &u64| *metrics.heartbeat.as_ref()?.get(voter)?;
+            let responds = |voter: &&u64| {
+                **voter == metrics.id || heard(voter).is_some_and(|at| at.elapsed() < self.timeout.get())
+            };
+            voters.iter().filter(responds).count() > voters.len() / 2
+        };
+        let wait = self.raft.wait(Some((self.timeout.get() * CONFIRM_TIMEOUTS).min(WORK_MAX / 2)));
+        if wait.metrics(have_quorum, "the new voters").await.is_ok() {
+            return Ok(());
+        }
+        self.lead()?;
+        let why = "too few of the voters after this change respond; first start the nodes that are down, or remove them";
+        Err(Failure::Refused(why.to_owned()))
+    }
+
     async fn change_members(&self, change: MembersChange) -> Result<Reply, Failure> {
         let changed = loop {
             self.lead()?;
@@ -229,6 +258,7 @@ impl Leader {
                     Some(_) => {}
                 }
             }
+            self.check_new_voters(&change).await?;
             let changed = self.change_once(change.clone()).await;
             let is_busy = matches!(
                 &changed,

@@ -225,6 +225,20 @@ fn a_change_of_members_without_a_quorum_is_not_called_refused() {
     assert_eq!(first.status().members.len(), 2);
 }
 
+#[test]
+fn a_running_member_keeps_a_vote_that_the_quorum_needs() {
+    let mut nodes = cluster(3, &World::default());
+    // The next leader has then never heard from the third member.
+    nodes.iter_mut().for_each(|node| node.stop());
+    nodes[..2].iter_mut().for_each(|node| node.restart());
+    let (first, second) = (nodes[0].member(), nodes[1].id());
+    put(first, 1, "a quorum");
+    for failed in [first.demote(second), first.remove(second)] {
+        assert!(matches!(failed, Err(MetaError::Refused(_))), "{failed:?}");
+    }
+    put(first, 1, "still a quorum");
+}
+
 /// A question that it took and never answers goes to the next leader, before the asking node is taken for lost, too.
 #[test]
 fn a_leader_that_falls_silent_holds_up_nobody() {
