@@ -26,7 +26,8 @@ pub fn during<T>(turn: impl Any, act: impl FnOnce() -> T) -> T {
 /// Whether this thread has a turn, and so has waited for nothing since it began.
 #[must_use]
 pub fn lasts() -> bool {
-    TURN.with_borrow(Option::is_some)
+    // A program may drop a store while its thread's variables are destroyed.
+    TURN.try_with(|turn| turn.borrow().is_some()).unwrap_or(false)
 }
 
 /// For storage, before it reads: ends the turn of this thread if it has one and `waits`.

@@ -45,12 +45,12 @@ impl Payer {
     /// The payer of this thread, for work that it hands to other threads.
     #[must_use]
     pub fn current() -> Payer {
-        PAYER.with_borrow(Payer::clone)
+        PAYER.try_with(|it| it.borrow().clone()).unwrap_or_else(|_| Payer::new(Purpose::Other, []))
     }
 
     /// Pays for the requests that `call` makes on this thread, unless it names another payer.
     pub fn pays<T>(&self, call: impl FnOnce() -> T) -> T {
-        let _outer = Restore(PAYER.replace(self.clone()));
+        let _outer = PAYER.try_with(|it| Restore(it.replace(self.clone())));
         call()
     }
 }

@@ -38,15 +38,17 @@ pub(super) fn run<T>(running: &Arc<Running>, part: &str, work: impl FnOnce() -> 
 }
 
 fn current() -> Option<Arc<Running>> {
-    CURRENT.with_borrow(|current| current.as_ref().map(|(running, _)| Arc::clone(running)))
+    CURRENT.try_with(|it| it.borrow().as_ref().map(|(running, _)| Arc::clone(running))).ok()?
 }
 
 fn note<T>(change: impl FnOnce(&mut Progress, &str, Duration) -> T) -> Option<T> {
-    CURRENT.with_borrow(|current| {
+    let noted = CURRENT.try_with(|current| {
+        let current = current.borrow();
         let (running, part) = current.as_ref()?;
         let now = running.clock.monotonic();
         Some(change(&mut running.progress.lock(), part, now))
-    })
+    });
+    noted.ok()?
 }
 
 /// Notes progress. Returns false if the job is stopping, and the step should end.
@@ -87,13 +89,15 @@ pub fn behind(subject: impl Display, error: impl Display, age: Duration) {
 /// Returns whether the failure is new.
 fn fail(subject: &dyn Display, error: &dyn Display, age: Duration) -> bool {
     let (subject, error) = (subject.to_string(), error.to_string());
-    FAILURES.with_borrow_mut(|all| all.as_mut().map(|all| all.push(format!("{subject}: {error}"))));
+    let _ = FAILURES.try_with(|all| all.borrow_mut().as_mut().map(|all| all.push(format!("{subject}: {error}"))));
     note(|progress, part, now| progress.fail(part, subject, error, age, now)).unwrap_or(true)
 }
 
 /// Does a job's work on request, and also returns what [`failed`] in it.
 pub fn failures_of<T>(work: impl FnOnce() -> T) -> (T, Vec<String>) {
-    let outer = FAILURES.replace(Some(Vec::new()));
+    let Ok(outer) = FAILURES.try_with(|all| all.replace(Some(Vec::new()))) else {
+        return (work(), Vec::new());
+    };
     (work(), FAILURES.replace(outer).unwrap_or_default())
 }
 

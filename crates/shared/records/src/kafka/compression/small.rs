@@ -33,13 +33,15 @@ pub(super) fn decompress(codec: Codec, body: &[u8], bytes_max: usize) -> Option<
         Codec::Zstd => Kept::zstd,
         Codec::None | Codec::Gzip | Codec::Snappy => return None,
     };
-    KEPT.with_borrow_mut(|kept| {
+    let expanded = KEPT.try_with(|kept| {
+        let kept = &mut *kept.borrow_mut();
         if kept.buffer.is_empty() {
             kept.buffer = vec![0; BYTES_MAX];
         }
         let bytes = expand(kept, body).filter(|bytes| (1..=bytes_max).contains(bytes))?;
         Some(Bytes::copy_from_slice(&kept.buffer[..bytes]))
-    })
+    });
+    expanded.ok()?
 }
 
 /// Each returns how many bytes it has put into the buffer.
