@@ -37,7 +37,7 @@
 //! # The directory and the process
 //!
 //! - The path is looked up once, at the open. A later change of the working directory has no effect, and the directory may be
-//!   renamed as a whole.
+//!   renamed as a whole. [`Thetis::faults`] then reports that, and [`Thetis::backup`] fails until it has its name back.
 //! - If the journal's current file is deleted, moved or replaced, appends fail. If `meta.redb` is, changes of metadata fail.
 //!   [`Thetis::faults`] and [`Thetis::close`] name the file. At `os` and `memory`, appends succeed until the next flush.
 //! - An open directory belongs to one process. In a child after `fork`, calls that can fail return [`Error::Forked`], and a drop

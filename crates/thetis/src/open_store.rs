@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use thetis_catalog::Catalog;
-use thetis_os::{Forked, ProcessLocal};
+use thetis_os::{Directory, Forked, ProcessLocal};
 use thetis_types::Fault;
 use thetis_types::jobs::Jobs;
 
@@ -52,7 +52,7 @@ impl OpenStore {
             queued_bytes_max,
             has_leftovers: AtomicBool::new(false),
             closes_on_drop: AtomicBool::new(false),
-            path: std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned()),
+            path: Directory::lasting_path(dir).unwrap_or_else(|_| dir.to_owned()),
             is_read_only: false,
         })
     }

@@ -358,13 +358,21 @@ impl Stream {
     /// [`Thetis::reclaim`](crate::Thetis::reclaim) delete these too.
     ///
     /// # Errors
-    /// The metadata store failed: call again.
+    /// The stream is a protected topic, and the setting is off. Or the metadata store failed: call again.
     pub fn trim_when_read(&self, trims: bool) -> Result<(), Error> {
         self.store.check_writable()?;
+        if trims && !self.is_trimmed_when_read() {
+            self.check_unprotected()?;
+        }
         if trims {
             self.store.expect_deletions();
         }
         self.store.readers.of(&self.inner).set_trims(trims)
+    }
+
+    pub(crate) fn check_unprotected(&self) -> Result<(), Error> {
+        let topic = self.store.catalog.get_by_id(self.topic.id);
+        Ok(topic.map_or(Ok(()), |it| it.check_unprotected("trimmed"))?)
     }
 
     /// Whether records are deleted once all readers have read them.

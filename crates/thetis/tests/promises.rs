@@ -1,6 +1,7 @@
 //! What a program may rely on without further calls: a drop flushes, readers skip nothing, space comes back, async calls yield.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking, its functions too")]
 
+use std::cell::OnceCell;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -133,6 +134,52 @@ fn a_close_does_not_pass_the_record_of_a_worker_that_has_panicked() {
     assert!(worker.join().is_err());
     thetis.close().unwrap();
     assert_eq!(open(&dir).stream("orders").unwrap().reader("r").unwrap().position(), Offset(2));
+}
+
+#[test]
+fn a_manual_reader_begins_at_the_record_of_a_worker_that_has_panicked() {
+    let dir = tempdir().unwrap();
+    let stream = filled(&open(&dir), 10, 1);
+    let reader = stream.reader_with("r", EVERY_RECORD).unwrap();
+    let worker = std::thread::spawn(move || {
+        (0..3).for_each(|_| _ = reader.read_next().unwrap());
+        panic!("the third record fails");
+    });
+    assert!(worker.join().is_err());
+    assert_eq!(stream.manual_reader("r").unwrap().position(), Offset(2));
+}
+
+#[test]
+fn a_store_closes_while_the_variables_of_its_thread_are_destroyed() {
+    thread_local!(static ORDERS: OnceCell<Stream> = const { OnceCell::new() });
+    let dir = tempdir().unwrap();
+    for _ in 0..2 {
+        let fill = || ORDERS.with(|it| _ = it.get_or_init(|| filled(&open(&dir), 100, 1)));
+        std::thread::scope(|scope| scope.spawn(fill).join().unwrap());
+    }
+    assert_eq!(open(&dir).stream("orders").unwrap().end(), Offset(200));
+}
+
+#[test]
+fn a_protected_stream_is_not_made_a_queue() {
+    let dir = tempdir().unwrap();
+    let thetis = open(&dir);
+    let stream = filled(&thetis, 5, 1);
+    let protection = [("thetis.protected".to_owned(), "true".to_owned())];
+    thetis.catalog().set_configs("orders", protection.into()).unwrap();
+    assert!(stream.trim_when_read(true).unwrap_err().to_string().contains("protected"));
+    assert!(!stream.is_trimmed_when_read());
+}
+
+#[test]
+fn a_backup_needs_no_directory_that_the_path_only_passed_through() {
+    let dir = tempdir().unwrap();
+    let release = dir.path().join("release");
+    std::fs::create_dir(&release).unwrap();
+    let thetis = Thetis::open(release.join("../store")).unwrap();
+    filled(&thetis, 1, 1);
+    std::fs::remove_dir(release).unwrap();
+    thetis.backup(dir.path().join("backup")).unwrap();
 }
 
 #[test]

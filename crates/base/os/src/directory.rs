@@ -77,7 +77,19 @@ impl Directory {
     /// The working directory is gone.
     pub fn at_path(path: &Path) -> io::Result<Directory> {
         // The empty path means the working directory.
-        Ok(Directory { path: std::path::absolute(Path::new(".").join(path))?, held: None })
+        Ok(Directory { path: Directory::lasting_path(&Path::new(".").join(path))?, held: None })
+    }
+
+    /// `path` as an absolute one that needs no directory which it leaves again by `..`, such as a former working directory.
+    ///
+    /// # Errors
+    /// The working directory is gone.
+    pub fn lasting_path(path: &Path) -> io::Result<PathBuf> {
+        let path = std::path::absolute(path)?;
+        let resolved = path.ancestors().find(|it| it.ends_with("..")).and_then(|detour| {
+            Some(detour.canonicalize().ok()?.join(path.strip_prefix(detour).ok()?))
+        });
+        Ok(resolved.unwrap_or(path))
     }
 
     /// Holds the directory that has this one's name, only to check names in it. Returns it with that name.

@@ -259,11 +259,15 @@ impl Cursor {
     }
 
     /// The token for a new manual handle. If it is the only one, the records that earlier ones have not committed come again.
+    /// So do those of a worker that has panicked.
     pub(crate) fn open_manually(&self) -> Result<Arc<()>, Error> {
         let mut state = self.live()?;
         let others = state.manual_handles.upgrade();
         if others.is_none() && state.manual_end > self.saved() {
             self.move_to(&mut state, self.saved())?;
+        } else if let Some(failed) = state.in_hand.first_failed().filter(|_| others.is_none()) {
+            let unfinished = state.in_hand.first().unwrap_or(failed);
+            self.move_to(&mut state, unfinished.max(self.saved()))?;
         }
         let token = others.unwrap_or_default();
         state.manual_handles = Arc::downgrade(&token);

@@ -38,11 +38,13 @@ impl Topic {
         Ok(slot.insert(Arc::new(reader)).clone())
     }
 
-    /// Has consumed entries deleted, unless the program has said that they stay.
+    /// Has consumed entries deleted, unless the program has said that they stay, or the topic is protected.
     pub(crate) fn prepare_consuming(&self) -> Result<(), Error> {
         if !self.is_consumed.load(Ordering::Relaxed) {
             let readers = self.stream.store.readers.of(self.stream.inner());
-            self.stream.trim_when_read(readers.trims() || !readers.has_policy())?;
+            if readers.has_policy() || self.stream.check_unprotected().is_ok() {
+                self.stream.trim_when_read(readers.trims() || !readers.has_policy())?;
+            }
             self.is_consumed.store(true, Ordering::Relaxed);
         }
         Ok(())
