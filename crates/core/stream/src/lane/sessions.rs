@@ -80,6 +80,13 @@ impl Sessions<'_> {
         self.with_session(session, |held| held.lapses_at = Duration::ZERO)
     }
 
+    /// Whether a session keeps other writers out now.
+    #[must_use]
+    pub fn is_held(self) -> bool {
+        let now = self.stream.lane.shared.clock.monotonic();
+        self.stream.lane.open.lock().state.held.as_ref().is_some_and(|it| now < it.lapses_at)
+    }
+
     fn with_session(self, session: Session, act: impl Fn(&mut Held)) -> Result<(), StreamError> {
         let now = self.stream.lane.shared.clock.monotonic();
         let state = &mut self.stream.lane.open.lock().state;

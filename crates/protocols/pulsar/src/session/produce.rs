@@ -458,12 +458,16 @@ fn check_may_write(
     producer: &Producer,
 ) -> Result<(), Refused> {
     front.topics.confirm(&partition.stream)?;
-    // One that was disconnected for too few replicas or a full disk backs off only if it is refused.
+    // One that was disconnected for too few replicas, a full disk or a session backs off only if it is refused.
     if producer.epoch() > 0 {
         if let Some(topic) = front.catalog.get(&partition.topic) {
             front.catalog.partition(&partition.stream).min_in_sync(&topic)?;
         }
         partition.stream.check_space()?;
+        if partition.stream.sessions().is_held() {
+            let why = "another writer has acquired the topic; wait until it releases its session";
+            return Err(Refused::new(ServerError::ServiceNotReady, why));
+        }
     }
     match producer.producer_access_mode() {
         AccessMode::Shared => Ok(()),

@@ -239,6 +239,20 @@ async fn a_message_is_not_acknowledged_with_too_few_replicas() {
     assert_eq!(error_of(&client.ask(again).await), NOT_READY);
 }
 
+/// An accepted producer would send again at once, and its timeout would start anew.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_producer_is_not_connected_again_during_a_session_of_another_writer() {
+    let cluster = Cluster::new().await;
+    let mut client = cluster.producer(0).await;
+    let stream = cluster.partition(0).stream.clone();
+    let acquire = || stream.sessions().acquire(Duration::from_secs(600));
+    tokio::task::block_in_place(acquire).unwrap();
+    client.send(0).await;
+    assert!(matches!(client.response().await, Command::SendError(_)));
+    let again = Command::Producer(Box::new(wire::Producer { epoch: Some(1), ..producer("p") }));
+    assert_eq!(error_of(&client.ask(again).await), NOT_READY);
+}
+
 /// Resumes Pulsar's clean-up after another node has finished the deletion, and a successor has got its permissions.
 struct LateCleanUp(Arc<Front>, Grants);
 
