@@ -11,7 +11,7 @@ mod wire;
 use std::collections::HashSet;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -54,6 +54,8 @@ pub(crate) struct Etcd {
     token: Mutex<Token>,
     /// The last login that etcd has refused: its message, the refusal, and when it may be tried again.
     refused: Mutex<Option<(Vec<u8>, Trouble, Instant)>>,
+    /// The key and value that stand for the marker among the keys of other programs.
+    plain_marker: OnceLock<(String, Bytes)>,
 }
 
 /// What the last login gave.
@@ -79,6 +81,7 @@ impl Etcd {
             login: url.secret.clone(),
             token: Mutex::default(),
             refused: Mutex::default(),
+            plain_marker: OnceLock::new(),
         }
     }
 
@@ -190,16 +193,30 @@ impl Etcd {
 
     /// Runs `success` if the marker is that of `id`.
     async fn transact(&self, id: StoreId, success: Vec<Op>) -> Result<TxnResponse, Trouble> {
-        let (compare, count) =
-            (vec![Compare::holds(self.keys.marker(), id.marker())], success.len());
-        let message = Txn { compare, success, failure: Vec::new() }.encode_to_vec();
+        self.transact_at((self.keys.marker(), id.marker()), None, success).await
+    }
+
+    /// Runs `success` at a member that has this marker, if `condition` holds there.
+    async fn transact_at(
+        &self,
+        (key, marker): (String, Bytes),
+        condition: Option<Compare>,
+        success: Vec<Op>,
+    ) -> Result<TxnResponse, Trouble> {
+        // It tells which of the two comparisons has failed.
+        let failure = Vec::from_iter(condition.as_ref().map(|_| Op::get(key.clone())));
+        let compare = [Compare::holds(key, marker.clone())].into_iter().chain(condition).collect();
+        let count = success.len();
+        let message = Txn { compare, success, failure }.encode_to_vec();
         // A member that has lost its disk may have come back as an empty cluster of its own.
         for _ in 0..self.channel.endpoint_count() {
             let leave = self.channel.exit(self.timeout).await?;
-            let answer: TxnResponse = self.call_encoded(wire::TXN, &message).await?;
+            let mut answer: TxnResponse = self.call_encoded(wire::TXN, &message).await?;
+            let is_marked = |read| found(read).is_ok_and(|it| it.rows.iter().any(|row| row.value == marker));
             match answer.succeeded {
                 true if answer.responses.len() == count => return Ok(answer),
                 true => return Err(Trouble::incomplete()),
+                false if is_marked(answer.responses.pop()) => return Ok(answer),
                 false if self.channel.endpoint_count() > 1 => leave(),
                 false => {}
             }
@@ -207,11 +224,11 @@ impl Etcd {
         Err(Trouble::Foreign)
     }
 
-    /// The marker at the first endpoint that has one. Endpoints that cannot tell are passed over.
-    async fn find_marker(&self) -> Result<Option<Bytes>, Trouble> {
+    /// The value of `key` at the first endpoint that has it. Endpoints that cannot tell are passed over.
+    async fn find_marker(&self, key: &str) -> Result<Option<Bytes>, Trouble> {
         for _ in 0..self.channel.endpoint_count() {
             let leave = self.channel.exit(self.timeout).await?;
-            let txn = Txn { success: vec![Op::get(self.keys.marker())], ..Txn::default() };
+            let txn = Txn { success: vec![Op::get(key.to_owned())], ..Txn::default() };
             match self.call::<TxnResponse>(wire::TXN, txn).await {
                 Ok(mut answer) => {
                     if let Some(row) = found(answer.responses.pop())?.rows.pop() {
@@ -280,7 +297,7 @@ impl Engine for Etcd {
     async fn mark(&self, id: StoreId) -> Result<Bytes, Trouble> {
         // Otherwise an emptied member would make this node found a second cluster.
         if self.channel.endpoint_count() > 1
-            && let Some(marker) = self.find_marker().await?
+            && let Some(marker) = self.find_marker(&self.keys.marker()).await?
         {
             return Ok(marker);
         }

@@ -26,6 +26,9 @@ pub struct PlainValue {
 /// The calls of [`PlainStore`], for one kind of store.
 #[async_trait]
 pub(crate) trait Plain: Send + Sync {
+    async fn adopt_marker(&self, key: String) -> Result<Option<Bytes>, Trouble> {
+        Ok(self.get(key).await?.map(|it| it.value))
+    }
     async fn get(&self, key: String) -> Result<Option<PlainValue>, Trouble>;
     /// The keys right below `parent`, and perhaps deeper ones.
     async fn below(&self, parent: String) -> Result<Vec<String>, Trouble>;
@@ -57,6 +60,16 @@ impl PlainStore {
             Scheme::Oxia => Arc::new(AllShards::new(url, dialer)),
         };
         Ok(PlainStore { engine, worker })
+    }
+
+    /// The value of a key that names the store, and never changes. Later calls pass over members of etcd that lack it: one that
+    /// has lost its disk may have come back as an empty cluster of its own.
+    ///
+    /// # Errors
+    /// The store is away.
+    pub fn adopt_marker(&self, key: &str) -> Result<Option<Bytes>, ExternalError> {
+        let (engine, key) = (Arc::clone(&self.engine), key.to_owned());
+        self.worker.run(async move { engine.adopt_marker(key).await })
     }
 
     /// The current value.

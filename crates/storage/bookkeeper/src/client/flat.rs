@@ -39,6 +39,10 @@ impl Tree for Flat {
         Ok(self.ask(|it| it.get(path))?.map(|it| (it.value.into(), it.version)))
     }
 
+    fn adopt_marker(&self, path: &str) -> Result<Option<Vec<u8>>, Error> {
+        Ok(self.ask(|it| it.adopt_marker(path))?.map(Vec::from))
+    }
+
     fn children(&self, path: &str) -> Result<Vec<String>, Error> {
         self.ask(|it| it.children(path))
     }

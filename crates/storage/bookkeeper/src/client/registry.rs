@@ -11,6 +11,10 @@ use super::{Error, Ledger};
 pub(super) trait Tree: Send + Sync {
     /// The current value and its version.
     fn get(&self, path: &str) -> Result<Option<(Vec<u8>, i64)>, Error>;
+    /// The value that names the cluster. It is read first, and later calls go to a store that has it.
+    fn adopt_marker(&self, path: &str) -> Result<Option<Vec<u8>>, Error> {
+        Ok(self.get(path)?.map(|(value, _)| value))
+    }
     /// The names right below `path`.
     fn children(&self, path: &str) -> Result<Vec<String>, Error>;
     /// Replaces the value of this version, or creates one. Returns the new version; `None` if another value is there,
@@ -43,7 +47,7 @@ pub(crate) struct Registry {
 
 impl Registry {
     pub(super) fn open(tree: Box<dyn Tree>, root: &str) -> Result<Registry, Error> {
-        let Some((instance, _)) = tree.get(&format!("{root}/INSTANCEID"))? else {
+        let Some(instance) = tree.adopt_marker(&format!("{root}/INSTANCEID"))? else {
             return Err(Error::Invalid(format!(
                 "there is no BookKeeper cluster under {root}; take the address from metadataServiceUri of a bookie. A chroot is part of the path: /CHROOT/ledgers"
             )));

@@ -2,7 +2,7 @@
 
 use thetis_e2e::etcd::Etcd;
 use thetis_meta::{Key, MetaError, MetaStore, Wake, Write};
-use thetis_meta_external::{ExternalStore, StoreId};
+use thetis_meta_external::{ExternalStore, PlainStore, StoreId};
 use thetis_types::testing::eventually;
 
 use crate::checks::{self, done, insist, key};
@@ -170,6 +170,23 @@ fn a_member_that_came_back_empty_is_passed_over() {
     let url = format!("etcd://{},{}", empty.address(), sound.address());
     for store in [ExternalStore::open(&patient(&url), first.id()).unwrap(), open(&url)] {
         assert_eq!(store.get(&key(1)).unwrap().unwrap().value, "kept");
+    }
+    assert_eq!(empty.control(&["get", "--prefix", "/"]), "");
+}
+
+#[test]
+#[ignore = "ci: etcd"]
+fn the_keys_of_bookkeeper_are_not_taken_from_a_member_that_came_back_empty() {
+    let [empty, mut sound] = [(); 2].map(|()| Etcd::start());
+    sound.control(&["put", "/INSTANCEID", "one"]);
+    let url = patient(&format!("etcd://{},{}", empty.address(), sound.address()));
+    let store = PlainStore::new(&url).unwrap();
+    assert_eq!(store.adopt_marker("/INSTANCEID").unwrap().unwrap(), "one");
+    let create = |key| store.put(key, "open".into(), None);
+    assert_eq!([(); 2].map(|()| create("/ledger").unwrap().is_some()), [true, false]);
+    sound.stop();
+    for _ in 0..3 {
+        assert!(store.get("/ledger").is_err() && create("/next").is_err());
     }
     assert_eq!(empty.control(&["get", "--prefix", "/"]), "");
 }
