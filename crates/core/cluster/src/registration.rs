@@ -62,7 +62,7 @@ pub(crate) fn register(
                 if recovered.is_being_founded(&state) {
                     return Err(Error::NoFounder);
                 }
-                let given = shards::given_numbers(&state, |shard| recovered.has(shard));
+                let given = shards::given_numbers(meta, &state, |shard| recovered.has(shard))?;
                 match given.last() {
                     Some(last) if wanted == 0 => (last + 1, Condition::Absent),
                     Some(last) if given.contains(&wanted) => {

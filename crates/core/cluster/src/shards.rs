@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use thetis_catalog::bucket::refresh::named_shards;
 use thetis_meta::{Condition, MetaStore, UPDATE_ATTEMPTS_MAX, Write, contended};
 use thetis_types::{ShardId, set_of};
 
@@ -100,7 +101,8 @@ pub(crate) fn found_further(
     const EPOCH: u64 = 1;
     let meta = local.meta();
     let known = state.shards.keys().chain(state.terms.keys()).chain(state.retired.keys());
-    let first = known.map(|it| ShardId(it.0 + 1)).fold(FURTHER_SHARDS, ShardId::max);
+    let named = named_shards(meta)?;
+    let first = known.chain(&named).map(|it| ShardId(it.0 + 1)).fold(FURTHER_SHARDS, ShardId::max);
     // CRASH: the record takes the number. Without a term it is no shard.
     let shard = take_number(meta, first, record)?;
     let nodes = placement::first_nodes(record.home, &record.replicas, state);
@@ -157,11 +159,17 @@ pub(crate) fn new_replicas(
     Ok(replicas)
 }
 
-/// The numbers that no new node gets: those of nodes that were removed, too.
-pub(crate) fn given_numbers(state: &State, is_free: impl Fn(ShardId) -> bool) -> BTreeSet<u32> {
-    let shards = state.terms.keys().chain(state.retired.keys()).copied();
+/// The numbers that no new node gets: those of nodes that were removed, too, and of nodes that restored metadata lacks.
+pub(crate) fn given_numbers(
+    meta: &dyn MetaStore,
+    state: &State,
+    is_free: impl Fn(ShardId) -> bool,
+) -> Result<BTreeSet<u32>, Error> {
+    // The founder's topics are those that it had when it ran alone.
+    let named = if state.nodes.is_empty() { BTreeSet::new() } else { named_shards(meta)? };
+    let shards = state.terms.keys().chain(state.retired.keys()).copied().chain(named);
     let brought = shards.filter(|shard| *shard < FURTHER_SHARDS && !is_free(*shard));
-    set_of(state.nodes.keys().copied().chain(brought.map(bringer)))
+    Ok(set_of(state.nodes.keys().copied().chain(brought.map(bringer))))
 }
 
 #[cfg(test)]

@@ -38,7 +38,8 @@ pub fn view_record(shard: Key, part: StreamId, view: StreamId) -> (Key, Bytes) {
 /// Metadata failed; call again.
 pub fn skip_ids(meta: &dyn MetaStore, scope: Key) -> Result<(), MetaError> {
     let key = scope.word("store").word("next-stream");
-    let next = NEXT_ID.get_if_readable(meta, &key)?;
+    // It may lack even the first reservation.
+    let next = if meta.get(&key)?.is_none() { Some(1) } else { NEXT_ID.get_if_readable(meta, &key)? };
     let Some(next) = next.map(|it| it.saturating_add(IDS_SKIPPED)) else { return Ok(()) };
     write_all(meta, vec![NEXT_ID.put(key, &next)])
 }
@@ -275,8 +276,8 @@ pub fn rebuild(
 ) -> Result<(), MetaError> {
     let logs = known.last().map_or(0, |log| log.0);
     let ids = streams.iter().map(|stream| stream.id.0).max().unwrap_or_default();
-    skip_ids(meta, Key::root())?;
-    let used = NEXT_ID.get_if_readable(meta, &NEXT_ID.key())?.unwrap_or_default();
+    let reserved = NEXT_ID.get_if_readable(meta, &NEXT_ID.key())?;
+    let used = reserved.map_or(0, |it| it.saturating_add(IDS_SKIPPED));
     let mut next = used.max(logs.max(ids) + 1);
     let mut epoch = Epoch(0);
     let mut writes = Vec::new();
@@ -295,6 +296,14 @@ pub fn rebuild(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ids_are_skipped_although_no_reservation_is_known() {
+        let clock = std::sync::Arc::new(thetis_types::clock::ManualClock::default());
+        let meta = thetis_meta::MemoryStore::new(clock);
+        skip_ids(&meta, Key::root()).unwrap();
+        assert_eq!(NEXT_ID.get_if_readable(&meta, &NEXT_ID.key()).unwrap(), Some(1 + IDS_SKIPPED));
+    }
 
     /// Ranges of the logs that a stream goes on with, of those found: number, start and end.
     fn living(found: &[(u64, u64, u64)]) -> Vec<u64> {

@@ -18,6 +18,7 @@ use crate::config::{Configs, Defaults};
 use crate::record::{TOPICS, TopicId, TopicRecord, topic_key};
 use crate::restored::damaged_backup_key;
 use crate::{ChecksumGeneration, KeptTopic, end_sessions, shard_key};
+pub use moves::named_shards;
 
 type RefreshError = Box<dyn std::error::Error + Send + Sync>;
 

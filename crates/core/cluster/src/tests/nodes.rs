@@ -309,6 +309,22 @@ fn no_node_gets_its_number_before_the_founder() {
     assert_eq!([register(11, true).unwrap(), register(12, false).unwrap()], [1, 2]);
 }
 
+/// As after a restore that gave up the shard of a node which the backup lacks.
+#[test]
+fn no_node_gets_the_number_of_a_lost_shard_that_a_topic_names() {
+    let place = Place::new();
+    let nodes = [place.start(11), place.start(12)];
+    replicas_are(&nodes[0], 2);
+    make_topic(&nodes[0], 4);
+    drop(nodes);
+    [11, 12].into_iter().for_each(|name| place.await_stopped(name));
+    let meta = &*place.environment.meta;
+    let lacking = [crate::records::node_key(2), crate::records::term_key(ShardId(1))];
+    let _ = meta.batch(lacking.map(thetis_meta::Write::delete).into()).unwrap();
+    let record = NodeRecord::new(Node::default(), 13, String::new());
+    assert_eq!(crate::register(meta, record, false).unwrap().node.id, 3);
+}
+
 #[test]
 fn a_node_gets_the_number_that_it_asks_for_unless_that_was_given() {
     let place = Place::new();

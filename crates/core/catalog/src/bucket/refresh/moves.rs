@@ -1,12 +1,15 @@
 //! The partitions that have moved since restored metadata was copied. Their parts get the records with which they began,
 //! and then catch up with their logs like any stream.
 
-use thetis_meta::{Condition, MetaStore, Write, keyspace};
+use std::collections::BTreeSet;
+
+use thetis_meta::{Condition, MetaError, MetaStore, Write, keyspace, read_under};
 use thetis_stream::rebuild::view_record;
-use thetis_types::set_of;
+use thetis_types::{ShardId, set_of};
 
 use super::{RefreshError, in_shard_of};
 use crate::bucket::kept::{self, Records};
+use crate::record::TOPICS;
 use crate::{StoredPlace, TopicRecord, places_key, shard_key};
 
 /// The places in `saved` that are some moves ahead of those in `meta`.
@@ -30,12 +33,7 @@ pub(super) fn check_shards(
     places: &[StoredPlace],
     meta: &dyn MetaStore,
 ) -> Result<(), RefreshError> {
-    let first_parts = topics.iter().flat_map(TopicRecord::stream_ids);
-    let later_parts = places
-        .iter()
-        .flat_map(|it| &it.next)
-        .flat_map(|next| next.record.earlier().map(|it| it.part).chain([next.part]));
-    for shard in set_of(first_parts.chain(later_parts).map(|it| it.shard())) {
+    for shard in shards_of(topics, places) {
         if meta.get_all(&kept::term_keys(shard))?.iter().all(Option::is_none) {
             return Err(format!(
                 "the metadata is from a backup that lacks {shard}, which has partitions. Restore a newer backup, or restore \
@@ -45,6 +43,28 @@ pub(super) fn check_shards(
         }
     }
     Ok(())
+}
+
+fn shards_of(topics: &[TopicRecord], places: &[StoredPlace]) -> BTreeSet<ShardId> {
+    let first_parts = topics.iter().flat_map(TopicRecord::stream_ids);
+    let later_parts = places
+        .iter()
+        .flat_map(|it| &it.next)
+        .flat_map(|next| next.record.earlier().map(|it| it.part).chain([next.part]));
+    set_of(first_parts.chain(later_parts).map(|it| it.shard()))
+}
+
+/// The shards that the topics in `meta` name, also those that a restore has given up. A new shard with such a number would
+/// serve their partitions empty, and use their offsets again. Reads all topics.
+///
+/// # Errors
+/// Metadata failed.
+pub fn named_shards(meta: &dyn MetaStore) -> Result<BTreeSet<ShardId>, MetaError> {
+    let topics = read_under(meta, TOPICS.key())?.into_iter();
+    let topics = topics.filter_map(|it| TOPICS.decode(&it.stored.value).ok());
+    let places = read_under(meta, places_key())?.into_iter();
+    let places = places.filter_map(|it| StoredPlace::decode(&it.key, &it.stored.value).ok());
+    Ok(shards_of(&Vec::from_iter(topics), &Vec::from_iter(places)))
 }
 
 /// The writes that repeat the moves. Each place is last, so a crash repeats what belongs to it.
