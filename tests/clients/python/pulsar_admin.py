@@ -315,6 +315,8 @@ def refusals():
     ]:
         same((document, admin("PUT", space, document)[0], admin("GET", space)[0]), (document, 412, 404))
     unset = {"bundles": {"numBundles": 4}, "deleted": False, "offload_policies": None, "topicDispatchRate": {}}
+    # Pulsar 5's admin client always sends it.
+    unset["is_allow_auto_update_schema_with_replicator"] = True
     done("PUT", space, unset | {"replication_clusters": ["standalone"], "offload_threshold": -1})
     done("PUT", "picky")
     for policy, value in [
