@@ -159,7 +159,7 @@ pub enum Error {
     /// The other nodes could not take a node's replicas.
     #[error(
         "node {node} was not decommissioned: only {left} nodes would stay, and records have {} replicas; add a node first. \
-         To continue with fewer replicas, stop the node and run `thetis cluster remove {node}`",
+         To continue with fewer replicas, stop the node and run `thetis cluster remove {node}`, if most voters still run then",
         thetis_catalog::REPLICAS_MAX
     )]
     TooFewNodes {

@@ -101,7 +101,7 @@ macro_rules! rows {
             within: (Duration::from_secs(10), Duration::from_secs(3650 * 24 * 60 * 60)),
         }
 
-        /// Memory for parts of objects that were read, for later reads.
+        /// Memory for parts of objects that were read, for later reads. In a cluster, for each shard that the node leads.
         objects_cache: ByteSize {
             key: "objects.cache", flag: "objects-cache", default: "64MiB",
             within: (ByteSize(0), ByteSize::mib(1 << 20)),
