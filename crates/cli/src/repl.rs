@@ -79,7 +79,8 @@ pub(crate) struct ReplArgs {
 pub(crate) fn run(config: Option<&Path>, args: &ReplArgs) -> Result<Exit, Failure> {
     // In the middle of other words, it may be the text of a record.
     let mut from_flag = args.command.iter().skip_while(|word| *word != "--dry-run");
-    let is_late_flag = from_flag.next().is_some() && from_flag.next().is_none_or(|it| it.starts_with('-'));
+    let is_late_flag =
+        from_flag.next().is_some() && from_flag.next().is_none_or(|it| it.starts_with('-'));
     if !args.dry_run && is_late_flag {
         let why = "--dry-run would be a part of the command; nothing was sent";
         return Err(Failure::usage(why).hint("write it before the command"));

@@ -79,7 +79,10 @@ impl OperatorActions {
     /// Metadata failed.
     pub fn is_any_away(&self, names: &[u64]) -> Result<bool, Error> {
         let state = self.local.read_state()?;
-        Ok(state.nodes.iter().any(|(node, it)| names.contains(&it.name) && !state.alive.contains(node)))
+        Ok(state
+            .nodes
+            .iter()
+            .any(|(node, it)| names.contains(&it.name) && !state.alive.contains(node)))
     }
 
     /// Forgets a node that is gone for good: its replicas are made elsewhere at once.

@@ -39,7 +39,8 @@ pub fn view_record(shard: Key, part: StreamId, view: StreamId) -> (Key, Bytes) {
 pub fn skip_ids(meta: &dyn MetaStore, scope: Key) -> Result<(), MetaError> {
     let key = scope.word("store").word("next-stream");
     // It may lack even the first reservation.
-    let next = if meta.get(&key)?.is_none() { Some(1) } else { NEXT_ID.get_if_readable(meta, &key)? };
+    let next =
+        if meta.get(&key)?.is_none() { Some(1) } else { NEXT_ID.get_if_readable(meta, &key)? };
     let Some(next) = next.map(|it| it.saturating_add(IDS_SKIPPED)) else { return Ok(()) };
     write_all(meta, vec![NEXT_ID.put(key, &next)])
 }

@@ -366,7 +366,11 @@ impl Front {
     }
 
     /// Where the next GET begins, if there has been one. Creates no queue, which would miss records that are restored later.
-    pub(crate) fn queue_position(&self, stream: &Stream, end: Offset) -> Result<Option<Offset>, Error> {
+    pub(crate) fn queue_position(
+        &self,
+        stream: &Stream,
+        end: Offset,
+    ) -> Result<Option<Offset>, Error> {
         let exists = self.cursors_of(stream)?.get(stream.id(), QUEUE).is_some();
         exists.then(|| Ok(self.queue(stream, end)?.position())).transpose()
     }

@@ -212,7 +212,8 @@ impl Etcd {
         for _ in 0..self.channel.endpoint_count() {
             let leave = self.channel.exit(self.timeout).await?;
             let mut answer: TxnResponse = self.call_encoded(wire::TXN, &message).await?;
-            let is_marked = |read| found(read).is_ok_and(|it| it.rows.iter().any(|row| row.value == marker));
+            let is_marked =
+                |read| found(read).is_ok_and(|it| it.rows.iter().any(|row| row.value == marker));
             match answer.succeeded {
                 true if answer.responses.len() == count => return Ok(answer),
                 true => return Err(Trouble::incomplete()),

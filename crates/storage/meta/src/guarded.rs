@@ -42,7 +42,9 @@ impl GuardedStore {
 
 impl MetaStore for GuardedStore {
     fn batch(&self, mut writes: Vec<Write>) -> Result<Vec<WriteOutcome>, MetaError> {
-        let Ok(Some(guard)) = GUARD.try_with(|it| it.borrow().clone()) else { return self.inner.batch(writes) };
+        let Ok(Some(guard)) = GUARD.try_with(|it| it.borrow().clone()) else {
+            return self.inner.batch(writes);
+        };
         let has_ours = Vec::from_iter(writes.iter().map(|it| it.guard.is_none()));
         for write in &mut writes {
             write.guard.get_or_insert_with(|| guard.clone());

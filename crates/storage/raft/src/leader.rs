@@ -218,7 +218,9 @@ impl Leader {
         let mut voters = set_of(self.raft.voter_ids());
         let is_changed = match change {
             MembersChange::Promote(member) => voters.insert(member.0),
-            MembersChange::Demote(member) | MembersChange::Remove(member) => voters.remove(&member.0),
+            MembersChange::Demote(member) | MembersChange::Remove(member) => {
+                voters.remove(&member.0)
+            }
             MembersChange::Add(..) | MembersChange::Move(..) => false,
         };
         // The library refuses the last voter's removal in its own words.
@@ -228,7 +230,8 @@ impl Leader {
         let have_quorum = |metrics: &RaftMetrics<Types>| {
             let heard = |voter: &u64| *metrics.heartbeat.as_ref()?.get(voter)?;
             let responds = |voter: &&u64| {
-                **voter == metrics.id || heard(voter).is_some_and(|at| at.elapsed() < self.timeout.get())
+                **voter == metrics.id
+                    || heard(voter).is_some_and(|at| at.elapsed() < self.timeout.get())
             };
             voters.iter().filter(responds).count() > voters.len() / 2
         };

@@ -89,7 +89,9 @@ pub fn behind(subject: impl Display, error: impl Display, age: Duration) {
 /// Returns whether the failure is new.
 fn fail(subject: &dyn Display, error: &dyn Display, age: Duration) -> bool {
     let (subject, error) = (subject.to_string(), error.to_string());
-    let _ = FAILURES.try_with(|all| all.borrow_mut().as_mut().map(|all| all.push(format!("{subject}: {error}"))));
+    let _ = FAILURES.try_with(|all| {
+        all.borrow_mut().as_mut().map(|all| all.push(format!("{subject}: {error}")))
+    });
     note(|progress, part, now| progress.fail(part, subject, error, age, now)).unwrap_or(true)
 }
 

@@ -126,7 +126,8 @@ impl WantedPartition {
         if from < first
             && let Some(topic) = self.topic.topic(fetcher)
             && let Some(segments) = topic.segments()
-            && let Some(index) = segments.streams().iter().position(|it| it.id() == found.stream().id())
+            && let Some(index) =
+                segments.streams().iter().position(|it| it.id() == found.stream().id())
             && from.0 < segments.all()[index].start
         {
             self.asked.fetch_offset = first.0.cast_signed();

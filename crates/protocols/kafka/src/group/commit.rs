@@ -37,7 +37,8 @@ impl Group {
         let (mut records, mut offsets, mut codes) = (Vec::new(), Vec::new(), Vec::new());
         for OffsetCommitTopic { name: topic, partitions, .. } in &commit.topics {
             let mut of_topic = Vec::with_capacity(partitions.len());
-            let awaits_bucket = commit.transaction.is_none() && turn.topics.commits_to_bucket(topic);
+            let awaits_bucket =
+                commit.transaction.is_none() && turn.topics.commits_to_bucket(topic);
             for asked in partitions {
                 let partition = asked.partition_index;
                 let metadata = asked.committed_metadata.as_deref().unwrap_or_default();

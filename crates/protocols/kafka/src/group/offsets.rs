@@ -133,7 +133,10 @@ impl OffsetTable {
         age_ms_max: u64,
     ) -> bool {
         let slot = self.topics.get_mut(topic).and_then(|it| it.get_mut(&partition));
-        let Some(Slot { committed: Some(known), in_flight: 0, written_ms, is_in_bucket: true, .. }) = slot else {
+        let Some(Slot {
+            committed: Some(known), in_flight: 0, written_ms, is_in_bucket: true, ..
+        }) = slot
+        else {
             return false;
         };
         let is_repeat = (known.offset, known.leader_epoch, &known.metadata)

@@ -17,7 +17,12 @@ const PROPERTIES: &str = "properties";
 
 /// Fields of the document that are no policies of the table. The caller reads the permissions; the others tune bundles,
 /// statistics and geo-replicators, which Thetis does not have.
-const OTHER_FIELDS: [&str; 4] = ["auth_policies", "bundles", "latency_stats_sample_rate", "is_allow_auto_update_schema_with_replicator"];
+const OTHER_FIELDS: [&str; 4] = [
+    "auth_policies",
+    "bundles",
+    "latency_stats_sample_rate",
+    "is_allow_auto_update_schema_with_replicator",
+];
 
 /// What has policies.
 #[derive(Clone, Copy)]

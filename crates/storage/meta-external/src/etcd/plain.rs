@@ -9,7 +9,11 @@ use crate::Trouble;
 use crate::plain::{Plain, PlainValue};
 
 impl Etcd {
-    async fn plainly(&self, condition: Option<Compare>, operation: Op) -> Result<TxnResponse, Trouble> {
+    async fn plainly(
+        &self,
+        condition: Option<Compare>,
+        operation: Op,
+    ) -> Result<TxnResponse, Trouble> {
         if let Some(marker) = self.plain_marker.get() {
             return self.transact_at(marker.clone(), condition, vec![operation]).await;
         }
