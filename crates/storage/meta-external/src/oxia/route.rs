@@ -60,6 +60,13 @@ impl Seeds {
         Ok(vec![("authorization", format!("Bearer {}", known.insert(token)))])
     }
 
+    /// Has the next question go to another seed. One that is cut off from its cluster goes on naming the former leader.
+    fn distrust(&self) {
+        if self.channel.endpoint_count() > 1 {
+            self.channel.leave();
+        }
+    }
+
     /// `host:port` of a server as Oxia lists it.
     fn endpoint(&self, listed: &str) -> Result<String, Trouble> {
         match listed.strip_prefix(TLS_SCHEME) {
@@ -105,7 +112,11 @@ impl Router {
         };
         let call = Call { path, headers: self.seeds.headers()?, timeout, is_stream: false };
         let answers = route.leader.send(call, &request(route.shard).encode_to_vec()).await;
-        *self.route.lock() = answers.as_ref().err().is_none_or(is_session_gone).then_some(route);
+        let is_sound = answers.as_ref().err().is_none_or(is_session_gone);
+        *self.route.lock() = is_sound.then_some(route);
+        if !is_sound {
+            self.seeds.distrust();
+        }
         answers.map_err(|trouble| match trouble {
             // The shard was split, and the next call goes to its successor.
             Trouble::Status { code: code::NOT_FOUND, message }
@@ -120,7 +131,7 @@ impl Router {
     /// A route with a connection. Waits out an election, but fails at once in an outage that has lasted for `timeout`.
     async fn reach(&self, timeout: Duration) -> Result<Route, Trouble> {
         loop {
-            let trouble = match self.find(timeout).await? {
+            let trouble = match self.find_at_any(timeout).await? {
                 Some(route) => match route.leader.connect(timeout).await {
                     Ok(()) => {
                         *self.leaderless_since.lock() = None;
@@ -130,12 +141,25 @@ impl Router {
                 },
                 None => Trouble::Unreachable("its shard has no leader".to_owned()),
             };
+            self.seeds.distrust();
             let since = *self.leaderless_since.lock().get_or_insert_with(Instant::now);
             if since.elapsed() >= timeout {
                 return Err(trouble);
             }
             tokio::time::sleep(RECONNECT_PAUSE).await;
         }
+    }
+
+    /// Asks one seed after the other while they refuse, as a server does that was taken out of its cluster.
+    async fn find_at_any(&self, timeout: Duration) -> Result<Option<Route>, Trouble> {
+        for _ in 1..self.seeds.channel.endpoint_count() {
+            let leave = self.seeds.channel.exit(timeout).await?;
+            match self.find(timeout).await {
+                Err(Trouble::Status { .. } | Trouble::Setup(_)) => leave(),
+                found => return found,
+            }
+        }
+        self.find(timeout).await
     }
 
     /// `None` while the shard has no leader.

@@ -156,6 +156,19 @@ fn a_former_leader_is_not_believed() {
     assert_eq!(insist(|| scanner.range(&KeyRange::under(Key::root()), 9)).items.len(), 1);
 }
 
+#[test]
+fn a_server_that_is_cut_off_or_retired_is_passed_over() {
+    let is_cut_off = |state: &mut State, own: &str| state.successor = Some(own.to_owned());
+    let is_retired = |state: &mut State, _: &str| state.token = Some("none of ours");
+    for fail in [is_cut_off, is_retired] {
+        let (former, next) = (Fake::start(), Fake::start());
+        let store = open(&format!("{},{}", url(&former), next.address));
+        done(&open(&url(&next)), Write::put(key(1), ""));
+        fail(&mut former.state.lock(), &former.address);
+        eventually("the other server is asked", || store.get(&key(1)).ok().flatten());
+    }
+}
+
 /// The former leader neither ends the watch nor refuses a request.
 #[test]
 fn a_watch_follows_to_the_next_leader() {
