@@ -92,7 +92,7 @@ codes! {
     BookKeeperDegraded "bookkeeper_degraded" Transient
         "Check the bookies and their disks."
     MetadataUnavailable "metadata_unavailable" Transient
-        "Start the nodes that are down, and check the network and DNS between all nodes."
+        "With etcd or Oxia, repair what the message says of that store. Otherwise start the nodes that are down, and check the network and DNS between all nodes."
     MetadataDamaged "metadata_damaged" Transient
         "Check this node's disk, and start the other nodes. They repair it."
     NodeUnavailable "node_unavailable" Transient

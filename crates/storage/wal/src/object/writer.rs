@@ -201,7 +201,11 @@ impl Shared {
                     Err(error) => tracing::debug!(%error, "could not look at an object"),
                 }
             }
-            if !self.pause_until(&mut tries, &error, error.is_retryable()) {
+            let code = match error.is_retryable() {
+                true => FaultCode::BucketUnavailable,
+                false => FaultCode::BucketRefusing,
+            };
+            if !self.pause_as(&mut tries, &error, code) {
                 return None;
             }
         }
@@ -371,10 +375,10 @@ impl Shared {
         write.with_token(self.entropy.next_u64() | 1)
     }
 
-    /// Backs off exponentially after a store has failed. Returns false if the engine has stopped,
+    /// Backs off exponentially after the metadata has failed. Returns false if the engine has stopped,
     /// or is closing and has used up its tries.
     pub(crate) fn pause(&self, tries: &mut u32, error: &dyn std::fmt::Display) -> bool {
-        self.pause_until(tries, error, true)
+        self.pause_as(tries, error, FaultCode::MetadataUnavailable)
     }
 
     /// Repeats `read` with backoff until it succeeds; `None` when the engine stops.
@@ -392,13 +396,9 @@ impl Shared {
         }
     }
 
-    /// Like `pause`. `is_transient` says whether the error can end without an operator.
-    fn pause_until(
-        &self,
-        tries: &mut u32,
-        error: &dyn std::fmt::Display,
-        is_transient: bool,
-    ) -> bool {
+    /// Like `pause`, for the store and the kind of failure that `code` names.
+    fn pause_as(&self, tries: &mut u32, error: &dyn std::fmt::Display, code: FaultCode) -> bool {
+        let is_transient = code != FaultCode::BucketRefusing;
         let options = &self.options;
         let factor = 1_u32 << (*tries).min(16);
         let delay = options.retry_after.saturating_mul(factor).min(options.retry_after_max);
@@ -413,10 +413,9 @@ impl Shared {
             false => tracing::error!(%error, "appends wait in memory until this is repaired"),
         }
         let what = format!("appends to objects wait in memory: {error}");
-        let code =
-            if is_transient { FaultCode::BucketUnavailable } else { FaultCode::BucketRefusing };
+        let subject = if code == FaultCode::MetadataUnavailable { "metadata" } else { "bucket" };
         if is_fault {
-            queue.away = Some(Fault::new(code, "bucket", what));
+            queue.away = Some(Fault::new(code, subject, what));
         }
         if queue.is_closing && *tries >= CLOSING_TRIES_MAX && queue.stopped.is_none() {
             let detail = format!("closed while a store was unavailable: {error}");

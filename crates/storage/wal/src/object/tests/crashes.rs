@@ -242,6 +242,20 @@ fn while_a_store_is_away_nothing_is_acknowledged_and_nothing_lost() {
     owners.iter().for_each(|owner| owner.check(0));
 }
 
+#[test]
+fn commits_that_wait_for_the_metadata_do_not_blame_the_bucket() {
+    let world = World::new(1);
+    let wal = world.open();
+    let mut owner = Owner::new(&wal, 1, 0);
+    owner.put_safely(1);
+    world.faulty_meta.set_rates(MetaFaults { refuse: 1_000, ..MetaFaults::default() });
+    let at = owner.put(1).unwrap();
+    let fault = eventually("a fault is reported", || wal.fault());
+    assert_eq!(fault.code, thetis_types::FaultCode::MetadataUnavailable);
+    world.faulty_meta.set_rates(MetaFaults::default());
+    owner.log.wait(at, Durability::Disk).unwrap();
+}
+
 /// A supervisor restarts the node then, with new credentials.
 #[test]
 fn expired_credentials_are_a_lasting_fault() {
