@@ -203,20 +203,24 @@ impl Clustered {
         if Origin::read(self.data.path())? != Some(Origin::Joined) {
             return Ok(());
         }
-        let remove = || {
-            for name in self.metadata.replaced()? {
-                // The node first, because `succeed` refuses if it runs, or if a quorum or the last replica needs it. And
-                // without the membership, another try would not find the node.
-                if let Some(node) = self.cluster.operator.named(name)? {
-                    self.cluster.operator.succeed(node)?;
-                    tracing::info!(node, "removed a node that this node has replaced");
-                }
-                self.metadata.remove(name)?;
-                self.metadata.take_vote();
+        let remove = |name| {
+            // The node first, because `succeed` refuses if it runs, or if a quorum or the last replica needs it. And
+            // without the membership, another try would not find the node.
+            if let Some(node) = self.cluster.operator.named(name)? {
+                self.cluster.operator.succeed(node)?;
+                tracing::info!(node, "removed a node that this node has replaced");
             }
+            self.metadata.remove(name)?;
+            self.metadata.take_vote();
             Ok::<_, thetis_cluster::Error>(())
         };
-        remove().map_err(|error| Error::failed(error.to_string()))?;
+        let names = self.metadata.replaced().map_err(|error| Error::failed(error.to_string()))?;
+        // One that has to stay does not keep the others.
+        if let Some(error) =
+            names.into_iter().filter_map(|name| remove(name).err()).reduce(|first, _| first)
+        {
+            return Err(Error::failed(error.to_string()));
+        }
         Origin::remove(self.data.path())
     }
 }
