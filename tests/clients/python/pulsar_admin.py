@@ -318,6 +318,9 @@ def refusals():
     # Pulsar 5's admin client always sends it.
     unset["is_allow_auto_update_schema_with_replicator"] = True
     done("PUT", space, unset | {"replication_clusters": ["standalone"], "offload_threshold": -1})
+    # Java's admin client cannot take an empty response for these.
+    plain = {"isAllowAutoUpdateSchema": True, "schemaValidationEnforced": False, "maxTopicsPerNamespace": 0}
+    same({it: done("GET", f"{space}/{it}") for it in plain}, plain)
     done("PUT", "picky")
     for policy, value in [
         ("replication", ["west"]),

@@ -28,7 +28,7 @@ use crate::wire::{self, ServerError};
 const QUICK_BYTES_MAX: usize = 64 << 10;
 
 /// The setting that lets clients add versions.
-const AUTO_UPDATE: &str = "isAllowAutoUpdateSchemaEnabled";
+pub(crate) const AUTO_UPDATE: &str = "isAllowAutoUpdateSchemaEnabled";
 
 /// How the schema of an admitted consumer relates to its topic.
 pub(crate) enum ConsumerSchema {

@@ -2,6 +2,7 @@
 //! looking at messages. Rights are checked before, in `topics`.
 
 mod analyze;
+mod peek;
 
 use std::sync::Arc;
 
@@ -26,7 +27,6 @@ use crate::notes::{self, Properties, check_properties};
 use crate::partition::Partition;
 use crate::partition::subscription::Subscription;
 use crate::parts::Cuts;
-use crate::rates::time_text;
 use crate::wire::{MessageId, ServerError};
 
 /// How far a request can count entries to find the one to show.
@@ -296,17 +296,10 @@ fn message_at(partition: &Partition, at: Offset) -> AdminResult {
     let Parsed { metadata, payload: stored } = parsed.as_ref().ok_or_else(no_message)?;
     // Only its reader can take an encrypted one apart.
     let body = parsed.as_ref().and_then(|parsed| payload(parsed).ok()).unwrap_or(stored.clone());
-    let headers = [
-        ("Message-ID", Some(partition.position_text(part.start.0))),
-        ("publish-time", Some(time_text(metadata.publish_time))),
-        ("event-time", metadata.event_time.map(time_text)),
-        ("producer-name", Some(metadata.producer_name.clone())),
-        ("partition-key", metadata.partition_key.clone()),
-        ("num-batch-message", metadata.num_messages_in_batch.map(|it| it.to_string())),
-        ("PROPERTY", Some(stats::object(&metadata.properties).to_string())),
-    ];
-    let named = |(name, value): (_, Option<_>)| Some((format!("X-Pulsar-{name}"), value?));
-    Ok(AdminResponse::Message(headers.into_iter().filter_map(named).collect(), body.into()))
+    Ok(AdminResponse::Message(
+        peek::headers(partition.position_text(part.start.0), metadata),
+        body.into(),
+    ))
 }
 
 /// An id as the interface writes it.

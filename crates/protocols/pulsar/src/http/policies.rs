@@ -12,6 +12,7 @@ use crate::policies::settings::{change_setting, check_available, show_settings};
 use crate::policies::table::{self, MAX_MESSAGE_SIZE, POLICIES, Policy};
 use crate::policies::{CLUSTER, Kind, Policies, put};
 use crate::retention::{RETENTION, retention_of, set_retention};
+use crate::schemas::AUTO_UPDATE;
 
 const PROPERTIES: &str = "properties";
 
@@ -262,9 +263,27 @@ fn show(
         }
         Owner::Namespace(_) => value_of(&stored()?, policy, Kind::Namespace, key),
     };
+    let value = match value {
+        None => when_unset(front, owner.kind(), asked.path)?,
+        value => value,
+    };
     Ok(match (asked.path, value.map(|it| shown(front, policy, it))) {
         (["property", _], Some(Value::String(text))) => AdminResponse::Text(text),
         (_, value) => value.map_or(AdminResponse::Done, AdminResponse::Is),
+    })
+}
+
+/// Java's admin client reads these policies into types that cannot be null.
+fn when_unset(front: &Front, kind: Kind, path: &[&str]) -> Result<Option<Value>, Failure> {
+    Ok(match (kind, path) {
+        (_, [table::SCHEMA_REQUIRED]) => Some(false.into()),
+        (Kind::Namespace, ["dispatcherPauseOnAckStatePersistent"]) => Some(false.into()),
+        (Kind::Namespace, ["maxTopicsPerNamespace"]) => Some(0.into()),
+        (Kind::Namespace, ["offloadThreshold" | "offloadThresholdInSeconds"]) => Some((-1).into()),
+        (Kind::Namespace, ["isAllowAutoUpdateSchema"]) => {
+            Some(front.configurations.of_cluster()?.get::<bool>(AUTO_UPDATE).into())
+        }
+        _ => None,
     })
 }
 
