@@ -178,7 +178,14 @@ async fn act(front: &Arc<Front>, caller: Caller, request: Request<Bytes>) -> Adm
     let query = query_of(&head.uri);
     let asked = |path| AdminRequest { method: head.method.clone(), path, query, body };
     match parts.as_slice() {
-        ["lookup", "v2", "topic" | "destination", topic @ ..] => look_up(front, &caller, topic),
+        ["lookup", "v2", "topic" | "destination", topic @ ..] => {
+            match (look_up(front, &caller, topic), topic) {
+                // Only then, because a topic of the old form of names may be called so.
+                (Err(_), [name @ .., "bundle"]) if name.len() == 4 => look_up(front, &caller, name)
+                    .map(|_| AdminResponse::Text(unload::BUNDLE.to_owned())),
+                (found, _) => found,
+            }
+        }
         ["admin", "v2", "persistent" | "non-persistent", ..] => {
             topics::act(front, &caller, asked(&parts[2..])).await
         }

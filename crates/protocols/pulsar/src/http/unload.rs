@@ -14,7 +14,7 @@ use crate::partition::Partition;
 pub(super) const DESTINATION: &str = "destinationBroker";
 
 /// The only bundle of a namespace.
-const BUNDLE: &str = "0x00000000_0xffffffff";
+pub(super) const BUNDLE: &str = "0x00000000_0xffffffff";
 
 pub(super) fn check_bundle(bundle: &str) -> Result<(), Failure> {
     if bundle == BUNDLE {

@@ -113,6 +113,10 @@ async fn an_unload_moves_a_topic_for_those_who_may_alter_the_cluster() {
     let topic = "/admin/v2/persistent/public/default/t/unload?destinationBroker";
     let bundle =
         "/admin/v2/namespaces/public/default/0x00000000_0xffffffff/unload?destinationBroker";
+    let asked = "/lookup/v2/topic/persistent/public/default/t/bundle";
+    let (status, body) = cluster.request("owner", None, "GET", asked).await;
+    assert!(status == 200 && body.contains("0x00000000_0xffffffff"), "{body}");
+    assert_ne!(cluster.request("stranger", None, "GET", asked).await.0, 200);
     let stream = cluster.partition(0).stream.clone();
     for (user, path, status) in [
         ("owner", format!("{topic}={host}:{port}"), 403),
