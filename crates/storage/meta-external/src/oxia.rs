@@ -9,7 +9,7 @@ mod wire;
 mod write;
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -36,6 +36,8 @@ pub(crate) struct Oxia {
     turns: [Mutex<()>; 256],
     /// The shard in which the keys with a lease are known to be bound. Held while they are being bound.
     bound_in: Mutex<Option<i64>>,
+    /// The store that reads have found, for the work that no caller asks for.
+    found: OnceLock<StoreId>,
 }
 
 impl Oxia {
@@ -48,6 +50,7 @@ impl Oxia {
             timeout: url.timeout,
             turns,
             bound_in: Mutex::default(),
+            found: OnceLock::new(),
         }
     }
 
@@ -90,6 +93,7 @@ impl Oxia {
         if marker != id.marker() {
             return Err(Trouble::Foreign);
         }
+        self.found.get_or_init(|| id);
         keys.into_iter().zip(records).map(|(key, record)| Slot::read(key, record)).collect()
     }
 

@@ -13,7 +13,10 @@ impl Oxia {
     /// Does that, unless some node has done it in this shard.
     pub(super) async fn bind_leases(&self, shard: i64) -> Result<(), Trouble> {
         let (key, number) = (self.keys.shard(), Bytes::from(shard.to_string()));
-        let (bound, _) = self.records(std::slice::from_ref(&key)).await?;
+        let (bound, marker) = self.records(std::slice::from_ref(&key)).await?;
+        if self.found.get().is_none_or(|id| id.marker() != marker) {
+            return Err(Trouble::Foreign);
+        }
         if bound.iter().any(|it| it.status == wire::OK && it.value == number) {
             return Ok(());
         }

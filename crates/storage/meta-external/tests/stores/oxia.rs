@@ -213,6 +213,19 @@ fn a_namespace_or_address_that_cannot_work_is_refused() {
     assert!(refused(|it| it.scheme = "tls://").contains("add the option ca"));
 }
 
+#[test]
+fn renewals_write_nothing_into_an_emptied_store() {
+    let fake = Fake::start();
+    let store = open(&url(&fake));
+    done(&store, Write::put(key(1), ""));
+    let lease = store.grant_lease(checks::LONG).unwrap();
+    fake.state.lock().records.clear();
+    for _ in 0..20 {
+        store.renew_lease(lease).unwrap();
+    }
+    assert!(fake.state.lock().records.is_empty());
+}
+
 /// One holder renews its lease through the split. That of the other has ended before anybody noticed the split.
 #[test]
 fn keys_end_with_their_leases_after_a_split() {
