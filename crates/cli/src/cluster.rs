@@ -265,8 +265,16 @@ fn await_shards(
     for looks in 1.. {
         // The node hears of its own change a moment after it has responded.
         std::thread::sleep(LOOK_EVERY);
-        let Some(shard) = look()?.shards.into_iter().find(|it| !is_placed(it)) else { break };
-        if looks == LOOKS_BEFORE_WORD {
+        let cluster = look()?;
+        let Some(shard) = cluster.shards.iter().find(|it| !is_placed(it)) else { break };
+        if looks != LOOKS_BEFORE_WORD {
+            continue;
+        }
+        if cluster.nodes.iter().all(|it| it.draining || it.away || it.hindrance.is_some()) {
+            eprintln!(
+                "waiting: all nodes are drained, away or unfit; `thetis cluster resume NUMBER` lets a drained one lead"
+            );
+        } else {
             eprintln!(
                 "waiting: no other node has a complete replica of shard {}; `thetis cluster status` shows the replicas",
                 shard.shard
