@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use thetis_catalog::bucket::refresh::named_shards;
+use thetis_catalog::bucket::refresh::shards_of_stored_topics;
 use thetis_meta::{Condition, MetaStore, UPDATE_ATTEMPTS_MAX, Write, contended};
 use thetis_types::{ShardId, set_of};
 
@@ -101,7 +101,7 @@ pub(crate) fn found_further(
     const EPOCH: u64 = 1;
     let meta = local.meta();
     let known = state.shards.keys().chain(state.terms.keys()).chain(state.retired.keys());
-    let named = named_shards(meta)?;
+    let named = shards_of_stored_topics(meta)?;
     let first = known.chain(&named).map(|it| ShardId(it.0 + 1)).fold(FURTHER_SHARDS, ShardId::max);
     // CRASH: the record takes the number. Without a term it is no shard.
     let shard = take_number(meta, first, record)?;
@@ -166,7 +166,8 @@ pub(crate) fn given_numbers(
     is_free: impl Fn(ShardId) -> bool,
 ) -> Result<BTreeSet<u32>, Error> {
     // The founder's topics are those that it had when it ran alone.
-    let named = if state.nodes.is_empty() { BTreeSet::new() } else { named_shards(meta)? };
+    let named =
+        if state.nodes.is_empty() { BTreeSet::new() } else { shards_of_stored_topics(meta)? };
     let shards = state.terms.keys().chain(state.retired.keys()).copied().chain(named);
     let brought = shards.filter(|shard| *shard < FURTHER_SHARDS && !is_free(*shard));
     Ok(set_of(state.nodes.keys().copied().chain(brought.map(bringer))))

@@ -18,7 +18,7 @@ use crate::config::{Configs, Defaults};
 use crate::record::{TOPICS, TopicId, TopicRecord, topic_key};
 use crate::restored::damaged_backup_key;
 use crate::{ChecksumGeneration, KeptTopic, end_sessions, shard_key};
-pub use moves::named_shards;
+pub use moves::shards_of_stored_topics;
 
 type RefreshError = Box<dyn std::error::Error + Send + Sync>;
 

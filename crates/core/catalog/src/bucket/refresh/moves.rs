@@ -55,11 +55,11 @@ fn shards_of(topics: &[TopicRecord], places: &[StoredPlace]) -> BTreeSet<ShardId
 }
 
 /// The shards that the topics in `meta` name, also those that a restore has given up. A new shard with such a number would
-/// serve their partitions empty, and use their offsets again. Reads all topics.
+/// serve their partitions empty, and use their offsets again. Reads all topics, since a joining node has no catalog yet.
 ///
 /// # Errors
 /// Metadata failed.
-pub fn named_shards(meta: &dyn MetaStore) -> Result<BTreeSet<ShardId>, MetaError> {
+pub fn shards_of_stored_topics(meta: &dyn MetaStore) -> Result<BTreeSet<ShardId>, MetaError> {
     let topics = read_under(meta, TOPICS.key())?.into_iter();
     let topics = topics.filter_map(|it| TOPICS.decode(&it.stored.value).ok());
     let places = read_under(meta, places_key())?.into_iter();
