@@ -25,7 +25,6 @@ use thetis_types::{ShardId, jobs};
 use crate::Error;
 use crate::assign::Assigning;
 use crate::host::{BalancerHost, BalancerSettings};
-use crate::load::Meter;
 use crate::local::LOOK_EVERY;
 use crate::records::{Purpose, State};
 use crate::relocate::MovePlanner;
@@ -56,7 +55,6 @@ struct Balancer {
     moves: Arc<MovePlanner>,
     host: Arc<dyn BalancerHost>,
     settings: BalancerSettings,
-    meter: Meter,
     retiring: Retiring,
     upkeep: Upkeep,
     rounds: Rounds,
@@ -79,7 +77,7 @@ pub(crate) fn start(
         .catalog
         .assignments
         .set_assigner(Arc::new(Assigning::of(&server.local, &server.catalog)));
-    moves.load.share_load();
+    moves.load.share_load(settings.interval);
     moves.note_moves(settings.interval);
     let mut balancer = Balancer {
         next_round: Duration::ZERO,
@@ -89,7 +87,6 @@ pub(crate) fn start(
         moves,
         host,
         settings,
-        meter: Meter::default(),
         retiring: Retiring::default(),
         upkeep: Upkeep::default(),
         rounds: Rounds::default(),
@@ -148,9 +145,8 @@ impl Balancer {
     }
 
     fn measure(&mut self, now: Duration) {
-        let report = self.meter.measure(&self.server.catalog, self.host.disk_use());
+        self.moves.load.keep_current(self.host.disk_use());
         let rest = self.settings.interval.saturating_mul(REST_INTERVALS);
-        *self.moves.load.own.lock() = report;
         self.moves.history.lock().moved_at.retain(|_, at| now.saturating_sub(*at) < rest);
     }
 

@@ -1,9 +1,12 @@
 //! Measures the load of this node's partitions, and asks other nodes for theirs (docs/design/peer-port.md#load). Load is
 //! never stored: it changes all the time, and every node reads what metadata has.
+//!
+//! A node measures when it is asked, so all reports cover the same period. By timers of their own, nodes would see different
+//! parts of a burst, and an even load would look uneven.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use thetis_catalog::Catalog;
@@ -28,7 +31,7 @@ const REPORT_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Turns the counters of streams into rates.
 #[derive(Default)]
-pub(crate) struct Meter {
+struct Meter {
     /// By the monotonic clock.
     measured_at: Duration,
     /// By part: the work counted until then. It begins anew with each leader.
@@ -45,11 +48,11 @@ fn earlier_shards(stream: &Stream) -> Vec<u32> {
 
 impl Meter {
     /// The load since the last call. A partition that was not here then has none yet.
-    pub(crate) fn measure(&mut self, catalog: &Catalog, disk: Option<DiskUse>) -> LoadReport {
+    fn measure(&mut self, catalog: &Catalog) -> LoadReport {
         let now = catalog.environment().clock.monotonic();
         let passed = now.saturating_sub(std::mem::replace(&mut self.measured_at, now));
         let before = std::mem::take(&mut self.counted);
-        let mut report = LoadReport { disk, ..LoadReport::default() };
+        let mut report = LoadReport::default();
         let mut notable = Vec::new();
         for stream in partitions_here(catalog) {
             let head = stream.head();
@@ -78,17 +81,39 @@ impl Meter {
 pub(crate) struct LoadReports {
     local: Arc<LocalNode>,
     catalog: Arc<Catalog>,
+    meter: Mutex<Meter>,
+    /// The time between two requests of the node that plans.
+    interval: OnceLock<Duration>,
     /// The last measurement of this node.
     pub(crate) own: Mutex<LoadReport>,
 }
 
 impl LoadReports {
     pub(crate) fn new(local: &Arc<LocalNode>, catalog: &Arc<Catalog>) -> Arc<Self> {
-        Arc::new(Self { local: local.clone(), catalog: catalog.clone(), own: Mutex::default() })
+        let (meter, interval, own) = Default::default();
+        Arc::new(Self { local: local.clone(), catalog: catalog.clone(), meter, interval, own })
+    }
+
+    /// Notes the use of the disk. Measures the load, for the metrics, if no request has come for a while.
+    pub(crate) fn keep_current(&self, disk: Option<DiskUse>) {
+        self.own.lock().disk = disk;
+        self.measure_after(|interval| interval.saturating_mul(3) / 2);
+    }
+
+    fn measure_after(&self, age: impl Fn(Duration) -> Duration) {
+        let mut meter = self.meter.lock();
+        let passed = self.local.now().saturating_sub(meter.measured_at);
+        if self.interval.get().is_some_and(|interval| passed >= age(*interval)) {
+            let report = meter.measure(&self.catalog);
+            let mut own = self.own.lock();
+            *own = LoadReport { disk: own.disk, ..report };
+        }
     }
 
     /// From now on other nodes get this one's report.
-    pub(crate) fn share_load(self: &Arc<Self>) {
+    pub(crate) fn share_load(self: &Arc<Self>, interval: Duration) {
+        self.interval.get_or_init(|| interval);
+        self.meter.lock().measure(&self.catalog);
         let node = Arc::downgrade(self);
         calls::LOAD.serve(&self.local.replica_service, move |LoadRequest { with_largest }| {
             Some(node.upgrade()?.report(with_largest))
@@ -96,6 +121,8 @@ impl LoadReports {
     }
 
     fn report(&self, with_largest: bool) -> LoadReport {
+        // A request soon after another one, as from a command, would get a period that is too short to tell anything.
+        self.measure_after(|interval| interval / 2);
         let mut report = self.own.lock().clone();
         if !with_largest {
             return report;

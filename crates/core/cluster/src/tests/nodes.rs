@@ -20,6 +20,7 @@ use thetis_types::sync::Mutex;
 use thetis_types::testing::eventually;
 use thetis_types::{Durability, Entry, EntryFormat, Offset, ShardId};
 
+use crate::load::LoadReports;
 use crate::records::{NodeRecord, State};
 use crate::{Boot, Cluster, Options};
 
@@ -307,6 +308,23 @@ fn no_node_gets_its_number_before_the_founder() {
     };
     assert!(register(12, false).unwrap_err().is_retryable());
     assert_eq!([register(11, true).unwrap(), register(12, false).unwrap()], [1, 2]);
+}
+
+/// No timer of the asked node decides which period its report covers.
+#[test]
+fn a_node_measures_its_load_when_it_is_asked() {
+    let place = Place::new();
+    let nodes = [place.start(11), place.start(12)];
+    replicas_are(&nodes[0], 2);
+    make_topic(&nodes[0], 2);
+    let loads = nodes.each_ref().map(|it| LoadReports::new(&it.operator.local, it.catalog()));
+    loads.iter().for_each(|it| it.share_load(Duration::from_millis(2)));
+    let state = State::read(&*place.environment.meta).unwrap();
+    eventually("both report load", || {
+        (0..2).for_each(|index| _ = append(&stream(&nodes.each_ref(), index), "load"));
+        let reports = loads[0].reports(false, &state);
+        (reports.values().filter(|it| it.load > 0).count() == 2).then_some(())
+    });
 }
 
 /// As after a restore that gave up the shard of a node which the backup lacks.
