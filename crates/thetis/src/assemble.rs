@@ -140,10 +140,7 @@ pub(crate) fn assemble(
     if let Some(outage) = &outage
         && (is_older || matches!(opener, Opener::Command) || Behind::read(&*meta)?.is_some())
     {
-        return Err(directory(std::io::Error::new(
-            std::io::ErrorKind::NotConnected,
-            outage.clone(),
-        )));
+        return Err(directory(outage.clone().into()));
     }
     let store = Store::open_unloaded(engines, meta, clock, entropy, limits)?;
     if let Some(outage) = outage {

@@ -13,8 +13,7 @@ pub struct EngineOutage {
 impl EngineOutage {
     /// The error for an opening. `has_ended` must do no I/O.
     pub fn error(why: String, has_ended: impl Fn() -> bool + Send + Sync + 'static) -> io::Error {
-        let outage = EngineOutage { why, has_ended: Arc::new(has_ended) };
-        io::Error::new(io::ErrorKind::NotConnected, outage)
+        EngineOutage { why, has_ended: Arc::new(has_ended) }.into()
     }
 
     /// The outage that is the cause of `error`, if one is.
@@ -27,6 +26,12 @@ impl EngineOutage {
     #[must_use]
     pub fn has_ended(&self) -> bool {
         (self.has_ended)()
+    }
+}
+
+impl From<EngineOutage> for io::Error {
+    fn from(outage: EngineOutage) -> io::Error {
+        io::Error::new(io::ErrorKind::NotConnected, outage)
     }
 }
 
