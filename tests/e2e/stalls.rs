@@ -202,11 +202,10 @@ fn the_bookies_of_an_open_ledger_hold_up_no_start() {
         bookies.add();
         (0..2).for_each(|bookie| bookies.kill(bookie));
         bookies.await_registry();
-        nodes[1..].iter_mut().for_each(Server::spawn_again);
-        nodes[0].start_again();
+        nodes.iter_mut().for_each(Server::spawn_again);
+        eventually("all are ready", || nodes.iter().all(|it| it.latest_log().contains("\nready")));
         local.await_progress(&Vec::from_iter(nodes.iter()), 3);
         bookies.start_again();
-        remote.await_progress(&Vec::from_iter(nodes.iter()), 3);
         [local, remote].map(Writer::finish).iter().for_each(|it| it.check(&nodes[0]));
     };
     for count in [1, 3] {

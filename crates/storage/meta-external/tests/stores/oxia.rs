@@ -221,7 +221,7 @@ fn renewals_write_nothing_into_an_emptied_store() {
     let lease = store.grant_lease(checks::LONG).unwrap();
     fake.state.lock().records.clear();
     for _ in 0..20 {
-        store.renew_lease(lease).unwrap();
+        let _ = store.renew_lease(lease).unwrap();
     }
     assert!(fake.state.lock().records.is_empty());
 }
