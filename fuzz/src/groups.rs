@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use thetis_catalog::TopicId;
 use thetis_kafka::group::record::{self, Key};
-use thetis_kafka::group::{Event, Loading, Now, Record, Settings, Topics};
+use thetis_kafka::group::{BucketWrite, Event, Loading, Now, Record, Settings, Topics};
 use thetis_kafka::partition::producers::{self, BatchFacts, Producers, Verdict};
 use thetis_types::Offset;
 use thetis_types::clock::SeededEntropy;
@@ -66,8 +66,8 @@ fn read_alone(record: &Record) {
 struct NoTopics;
 
 impl Topics for NoTopics {
-    fn commits_to_bucket(&self, _: &str) -> bool {
-        false
+    fn bucket_write(&self, _: &str) -> BucketWrite {
+        BucketWrite::Never
     }
 
     fn changes(&self) -> u64 {

@@ -75,6 +75,10 @@ pub(crate) trait Machine: Sized + Send + 'static {
     fn may_repeat_write(_request: &Self::Request) -> bool {
         false
     }
+    /// The topics for which `request` may leave out a write that an earlier request has made, even while it writes for others.
+    fn topics_of_repeat(_request: &Self::Request) -> Vec<String> {
+        Vec::new()
+    }
     /// A request without what comes too late to be applied. No other request is applied between this and that one.
     fn without_outdated(_catalog: &Catalog, request: Self::Request) -> Self::Request {
         request

@@ -59,7 +59,9 @@ mod sync;
 #[cfg(test)]
 mod tests;
 
-pub use consumers::{ASSIGNORS, Classic, Consumer, LEAVING, LEAVING_FOR_NOW, Share, Topics};
+pub use consumers::{
+    ASSIGNORS, BucketWrite, Classic, Consumer, LEAVING, LEAVING_FOR_NOW, Share, Topics,
+};
 pub(crate) use coordinators::{Groups, OFFSETS_TOPIC};
 pub(crate) use kept::{KeptOffsets, RESTORER};
 pub use message::{Effect, Event, Now, Record, ReplyTo, Request, Response, Token, Written};

@@ -6,7 +6,6 @@ use thetis_catalog::config::PROFILE;
 use thetis_stream::Stream;
 
 use super::Machine;
-use super::machine::Record;
 
 /// What waits until the bucket has such a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,15 +21,21 @@ pub(crate) fn is_in_bucket(catalog: &Catalog, topic: &str) -> bool {
     catalog.get(topic).is_some_and(|it| it.config().profile.awaits_objects())
 }
 
-/// Whether `records` need a backup of `log`, to which they are appended.
-pub(super) fn is_needed<M: Machine>(catalog: &Catalog, log: &Stream, records: &[Record]) -> bool {
-    // A profile that is set on the coordinators' topic is an operator's choice.
-    let is_chosen =
-        || catalog.get(M::TOPIC).is_some_and(|it| it.configs().set().contains_key(PROFILE));
+/// Whether a profile is set on a coordinators' topic. That is an operator's choice, and no backup adds to it.
+pub(crate) fn has_chosen_profile(catalog: &Catalog, topic: &str) -> bool {
+    catalog.get(topic).is_some_and(|it| it.configs().set().contains_key(PROFILE))
+}
+
+/// Whether records about `topics` need a backup of `log`, to which they are appended.
+pub(super) fn is_needed<M: Machine>(
+    catalog: &Catalog,
+    log: &Stream,
+    mut topics: impl Iterator<Item = String>,
+) -> bool {
     log.uploads().has_object_store()
         && !log.profile().awaits_objects()
-        && !is_chosen()
-        && records.iter().flat_map(M::topics_of).any(|topic| is_in_bucket(catalog, &topic))
+        && !has_chosen_profile(catalog, M::TOPIC)
+        && topics.any(|topic| is_in_bucket(catalog, &topic))
 }
 
 /// Whether `log` may have been backed up before it moved. Its records need not tell: a finished transaction names no topic.

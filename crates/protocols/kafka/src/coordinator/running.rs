@@ -87,7 +87,7 @@ impl<M: Machine> Running<M> {
     ) -> Result<Arc<Running<M>>, CatalogError> {
         let mut backup_end = None;
         let lost_before_ms = replay::<M>(&stream, |record, end| {
-            if backup::is_needed::<M>(&catalog, &stream, std::slice::from_ref(record)) {
+            if backup::is_needed::<M>(&catalog, &stream, M::topics_of(record).into_iter()) {
                 backup_end = Some(end);
             }
             M::replay(&mut loading, record)
@@ -189,10 +189,16 @@ impl<M: Machine> Running<M> {
             let request = M::without_outdated(&self.catalog, request);
             let may_repeat = M::may_repeat_write(&request);
             let (appended, backup_end) = (self.appended(), inner.backup_end);
+            // The machine knows an earlier write as done before the bucket has it.
+            let may_rely_on_backup = backup_end.is_some() && {
+                let topics = M::topics_of_repeat(&request).into_iter();
+                backup::is_needed::<M>(&self.catalog, &self.stream, topics)
+            };
             inner.waiting.insert(reply_to, send);
             self.apply(&mut inner, Event::Request { reply_to, request });
-            let waits =
-                inner.backup_end > backup_end || (may_repeat && self.appended() == appended);
+            let waits = inner.backup_end > backup_end
+                || may_rely_on_backup
+                || (may_repeat && self.appended() == appended);
             if let Some(end) =
                 inner.backup_end.filter(|_| waits && M::WAITS_FOR_BACKUP == Waits::Response)
             {
@@ -251,7 +257,8 @@ impl<M: Machine> Running<M> {
         token: Token,
         records: &[Record],
     ) -> Result<(), Outcome> {
-        let needs_backup = backup::is_needed::<M>(&self.catalog, &self.stream, records);
+        let topics = records.iter().flat_map(M::topics_of);
+        let needs_backup = backup::is_needed::<M>(&self.catalog, &self.stream, topics);
         if needs_backup && !self.stream.uploads().is_backed_up() {
             tokio::task::block_in_place(|| self.stream.uploads().back_up()).map_err(|error| {
                 tracing::warn!(topic = M::TOPIC, %error, "records were not accepted: their backup cannot begin");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use thetis_types::limits::TOPIC_NAME_BYTES_MAX;
 use thetis_types::set_of;
 
-use super::consumers::{self, Topics};
+use super::consumers::{self, BucketWrite, Topics};
 use super::message::{Codes, Commit, InTransaction, Now, Record, ReplyTo, Response, State};
 use super::outbox::{OffsetName, Pending};
 use super::record::{self, OffsetValue};
@@ -37,8 +37,10 @@ impl Group {
         let (mut records, mut offsets, mut codes) = (Vec::new(), Vec::new(), Vec::new());
         for OffsetCommitTopic { name: topic, partitions, .. } in &commit.topics {
             let mut of_topic = Vec::with_capacity(partitions.len());
-            let awaits_bucket =
-                commit.transaction.is_none() && turn.topics.commits_to_bucket(topic);
+            let write = match commit.transaction {
+                None => turn.topics.bucket_write(topic),
+                Some(_) => BucketWrite::Never,
+            };
             for asked in partitions {
                 let partition = asked.partition_index;
                 let metadata = asked.committed_metadata.as_deref().unwrap_or_default();
@@ -58,7 +60,7 @@ impl Group {
                     commit_timestamp_ms: turn.now.wall_ms,
                     expire_timestamp_ms,
                 };
-                if awaits_bucket && repeat(self, turn, (topic, partition), &value) {
+                if repeat(self, turn, (topic, partition), &value, write) {
                     continue;
                 }
                 let key = match commit.transaction {
@@ -69,9 +71,7 @@ impl Group {
                 };
                 records.push(Record { key, value: Some(record::offset_value(&value)) });
                 self.offsets.begin(topic, partition);
-                if awaits_bucket {
-                    self.offsets.await_bucket(topic, partition);
-                }
+                self.offsets.note_bucket_write(topic, partition, write);
                 offsets.push((self.offset_name(topic, partition), value));
             }
             codes.push((topic.clone(), of_topic));
@@ -266,13 +266,22 @@ impl Group {
 
 /// Takes a commit that changes nothing without a record, where that would cost a request. Elsewhere it is written, because
 /// monitors of the offsets topic take silence for a stopped consumer.
-fn repeat(group: &mut Group, turn: &Turn<'_>, name: (&str, i32), value: &OffsetValue) -> bool {
+fn repeat(
+    group: &mut Group,
+    turn: &Turn<'_>,
+    name: (&str, i32),
+    value: &OffsetValue,
+    write: BucketWrite,
+) -> bool {
+    if write == BucketWrite::Never {
+        return false;
+    }
     let age_max = REPEATED_FOR_MAX.min(turn.settings.offsets_retention / REPEATED_FOR_PARTS);
     let age_ms_max = u64::try_from(age_max.as_millis()).unwrap_or(0);
     // It would have to supersede the offset of an open transaction.
     group.in_transactions.is_empty()
         && !group.is_settling
-        && group.offsets.repeat(name, value, age_ms_max)
+        && group.offsets.repeat(name, value, write, age_ms_max)
 }
 
 /// The same code for every partition of a commit.

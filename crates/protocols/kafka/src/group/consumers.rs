@@ -45,8 +45,20 @@ pub trait Topics: Send + Sync {
     fn changes(&self) -> u64;
     /// The id of a topic and the number of its partitions.
     fn find(&self, name: &str) -> Option<(TopicId, i32)>;
-    /// Whether an offset of this topic costs a request to a bucket.
-    fn commits_to_bucket(&self, name: &str) -> bool;
+    /// How an offset of this topic that is committed now gets into a bucket.
+    fn bucket_write(&self, name: &str) -> BucketWrite;
+}
+
+/// How the record of a commit gets into a bucket. A later variant promises more.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BucketWrite {
+    /// It need not get there, so it costs no request.
+    #[default]
+    Never,
+    /// It may be acknowledged before it is there.
+    Later,
+    /// It is acknowledged only when it is there.
+    Awaited,
 }
 
 /// A member.

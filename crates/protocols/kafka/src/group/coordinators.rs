@@ -13,10 +13,11 @@ use tokio::sync::mpsc::unbounded_channel;
 use super::message::TopicNames;
 use super::record::{Key, decode_key};
 use super::{
-    Coordinator, Effect, Event, Loading, Now, Record, Request, Response, Settings, Topics,
+    BucketWrite, Coordinator, Effect, Event, Loading, Now, Record, Request, Response, Settings,
+    Topics,
 };
 use crate::configs::GroupConfigs;
-use crate::coordinator::backup::Waits;
+use crate::coordinator::backup::{self, Waits};
 use crate::coordinator::memory::{CoordinatorMemory, Room};
 use crate::coordinator::{Coordinators, Machine, Unreachable};
 use crate::partition::{ActiveProducer, End};
@@ -96,6 +97,13 @@ impl Machine for Coordinator {
         )
     }
 
+    fn topics_of_repeat(request: &Request) -> Vec<String> {
+        match request {
+            Request::Commit(commit) => commit.topics.iter().map(|it| it.name.clone()).collect(),
+            _ => Vec::new(),
+        }
+    }
+
     /// The node that deletes a topic may stall until another one has finished the deletion, and the name has a new topic.
     fn without_outdated(catalog: &Catalog, mut request: Request) -> Request {
         let has_successor = |topic: &String| catalog.deletions.is_superseded(topic);
@@ -118,10 +126,18 @@ impl Topics for Catalog {
         Some((topic.id, i32::try_from(topic.partition_count()).unwrap_or(i32::MAX)))
     }
 
-    fn commits_to_bucket(&self, name: &str) -> bool {
-        let profile = |name| self.get(name).map(|it| it.config().profile);
-        profile(name).is_some_and(|it| it.awaits_objects())
-            || profile(OFFSETS_TOPIC).is_some_and(|it| it.needs_objects())
+    fn bucket_write(&self, name: &str) -> BucketWrite {
+        let log = self.get(OFFSETS_TOPIC).map(|it| it.config().profile);
+        let is_in_bucket = backup::is_in_bucket(self, name);
+        if log.is_some_and(|it| it.awaits_objects())
+            || (is_in_bucket && !backup::has_chosen_profile(self, OFFSETS_TOPIC))
+        {
+            BucketWrite::Awaited
+        } else if is_in_bucket || log.is_some_and(|it| it.needs_objects()) {
+            BucketWrite::Later
+        } else {
+            BucketWrite::Never
+        }
     }
 }
 

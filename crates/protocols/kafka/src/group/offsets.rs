@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::consumers::BucketWrite;
 use super::record::OffsetValue;
 use crate::wire::{
     ErrorCode, OffsetFetchPartitionResponse, OffsetFetchTopic, OffsetFetchTopicResponse,
@@ -26,8 +27,8 @@ pub(super) struct Slot {
     pub(super) moved_ms: i64,
     /// The time in its last record. A repeated commit may leave a later one in `committed`.
     written_ms: i64,
-    /// Whether its last record is known to have waited for the bucket. The topic's profile may have been another one then.
-    is_in_bucket: bool,
+    /// What its last record is known to have promised. The profiles may have been other ones then.
+    bucket_write: BucketWrite,
 }
 
 /// Offsets by topic and partition. No inner map is empty.
@@ -99,12 +100,12 @@ impl OffsetTable {
     pub(super) fn begin(&mut self, topic: &str, partition: i32) {
         let slot = self.slot(topic, partition);
         slot.in_flight += 1;
-        slot.is_in_bucket = false;
+        slot.bucket_write = BucketWrite::Never;
     }
 
-    /// Notes that the record which was just begun settles only once the bucket has it.
-    pub(super) fn await_bucket(&mut self, topic: &str, partition: i32) {
-        self.slot(topic, partition).is_in_bucket = true;
+    /// Notes how the record which was just begun gets into the bucket.
+    pub(super) fn note_bucket_write(&mut self, topic: &str, partition: i32, write: BucketWrite) {
+        self.slot(topic, partition).bucket_write = write;
     }
 
     /// A record begun before has settled. If it `takes_effect`, `value` is the partition's offset, or it has none.
@@ -117,30 +118,33 @@ impl OffsetTable {
     ) {
         let slot = self.slot(topic, partition);
         slot.in_flight = slot.in_flight.checked_sub(1).expect("each record settles once");
-        slot.is_in_bucket &= takes_effect;
+        if !takes_effect {
+            slot.bucket_write = BucketWrite::Never;
+        }
         match takes_effect {
             true => self.set(topic, partition, value),
             false => self.prune(topic, partition),
         }
     }
 
-    /// Takes the time of `value` without a record, if nothing else in it is new, and the last record is in the bucket and younger
-    /// than `age_ms_max`.
+    /// Takes the time of `value` without a record, if nothing else in it is new, and the last record has promised at least `write`
+    /// and is younger than `age_ms_max`.
     pub(super) fn repeat(
         &mut self,
         (topic, partition): (&str, i32),
         value: &OffsetValue,
+        write: BucketWrite,
         age_ms_max: u64,
     ) -> bool {
         let slot = self.topics.get_mut(topic).and_then(|it| it.get_mut(&partition));
-        let Some(Slot {
-            committed: Some(known), in_flight: 0, written_ms, is_in_bucket: true, ..
-        }) = slot
+        let Some(Slot { committed: Some(known), in_flight: 0, written_ms, bucket_write, .. }) =
+            slot
         else {
             return false;
         };
         let is_repeat = (known.offset, known.leader_epoch, &known.metadata)
             == (value.offset, value.leader_epoch, &value.metadata)
+            && *bucket_write >= write
             && known.expire_timestamp_ms.or(value.expire_timestamp_ms).is_none()
             && value.commit_timestamp_ms.abs_diff(*written_ms) < age_ms_max;
         if is_repeat {

@@ -1,9 +1,9 @@
 //! Committing, reading, deleting and expiring offsets, as transcripts.
 
 use super::scene::*;
-use crate::group::Event;
 use crate::group::message::{Commit, InTransaction, Request, Token, Written};
 use crate::group::settings::{Settings, TOMBSTONES_PER_BATCH_MAX};
+use crate::group::{BucketWrite, Event};
 use crate::partition::{End, Producer};
 use crate::wire::OffsetCommitPartition;
 
@@ -415,8 +415,11 @@ fn a_repeated_commit_reaches_a_bucket_once_an_hour() {
     let mut s = Scene::new();
     let is_written = |s: &mut Scene, at| ask_commit(s, own(0, at)).contains("log: ");
     assert_eq!([5, 5].map(|at| is_written(&mut s, at)), [true, true]);
-    s.topics.are_in_bucket.store(true, std::sync::atomic::Ordering::Relaxed);
-    assert!(is_written(&mut s, 5), "the earlier records are not in the bucket");
+    for write in [BucketWrite::Later, BucketWrite::Awaited] {
+        *s.topics.bucket_write.lock() = write;
+        let written = [5, 5].map(|at| is_written(&mut s, at));
+        assert_eq!(written, [true, false], "the earlier records promised less than {write:?}");
+    }
     assert_eq!(ask_commit(&mut s, own(0, 5)), "c: commit t-0:None\n");
     for expected in [false, true, false] {
         s.pass(35 * 60_000);

@@ -13,7 +13,7 @@ use thetis_types::clock::Entropy;
 use crate::group::consumers::record::{decode_group, decode_member};
 use crate::group::message::*;
 use crate::group::record::{Key, decode_group_value, decode_key, decode_offset_value};
-use crate::group::{Coordinator, Loading, Settings, Share, Topics};
+use crate::group::{BucketWrite, Coordinator, Loading, Settings, Share, Topics};
 use crate::wire::{
     ErrorCode, HeartbeatRequest, JoinGroupProtocol, LeaveGroupRequest, LeavingMember, LeftMember,
     ListedGroup, OffsetCommitPartition, OffsetCommitTopic, OffsetFetchGroup, OffsetFetchTopic,
@@ -33,7 +33,7 @@ impl Entropy for Counting {
 #[derive(Default)]
 pub(super) struct TopicTable {
     changes: AtomicU64,
-    pub(super) are_in_bucket: std::sync::atomic::AtomicBool,
+    pub(super) bucket_write: Mutex<BucketWrite>,
     topics: Mutex<BTreeMap<String, (TopicId, i32)>>,
 }
 
@@ -60,8 +60,8 @@ impl Topics for TopicTable {
         self.topics.lock().get(name).copied()
     }
 
-    fn commits_to_bucket(&self, _: &str) -> bool {
-        self.are_in_bucket.load(Ordering::Relaxed)
+    fn bucket_write(&self, _: &str) -> BucketWrite {
+        *self.bucket_write.lock()
     }
 }
 
