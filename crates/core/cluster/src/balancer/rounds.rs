@@ -57,6 +57,8 @@ impl Rounds {
         let is_ready = self.are_nodes_ready(mover, state);
         let are_all_open = state.terms.keys().all(|shard| state.purpose(*shard) == Purpose::Open);
         if !is_ready || (!settings.is_automatic && are_all_open) {
+            // Asking keeps the nodes' periods in step, for a command that comes later.
+            mover.load.reports(false, state);
             return Ok(());
         }
         let takers = set_of(state.alive.iter().copied().filter(|it| state.target(*it).is_some()));
