@@ -202,9 +202,12 @@ fn holdings(node: u32, cluster: &Cluster) -> Option<String> {
     let mut held = Vec::new();
     held.extend((led > 0).then(|| format!("the lead of {}", counted(led, "shard"))));
     held.extend((replicas > 0).then(|| counted(replicas, "replica")));
-    held.extend(
-        cluster.nodes.iter().any(|it| it.node == node && it.votes).then(|| "a vote".to_owned()),
-    );
+    if cluster.nodes.iter().any(|it| it.node == node && it.votes) {
+        held.push(match cluster.nodes.iter().find(|it| it.node != node && it.votes && it.away) {
+            Some(away) => format!("a vote (voter {} is away; start it or remove it)", away.node),
+            None => "a vote".to_owned(),
+        });
+    }
     (!held.is_empty()).then(|| held.join(", "))
 }
 
