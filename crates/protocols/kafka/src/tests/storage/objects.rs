@@ -305,6 +305,11 @@ async fn offsets_and_transactions_wait_for_objects_only_if_their_topic_does() {
     let before = log.committed_end();
     let waiting = tokio::spawn(node.commit(3));
     log.wait_committed(before).await;
+    // The first repeat may come while the record is still under way, and is then written too.
+    for _ in 0..2 {
+        let repeated = tokio::time::timeout(Duration::from_millis(100), node.commit(3)).await;
+        assert_ne!(repeated.ok().as_ref(), Some(&committed), "the bucket lacks the offset");
+    }
     set(None);
     for offset in 4..9 {
         assert_eq!(node.commit(offset).await, committed);
