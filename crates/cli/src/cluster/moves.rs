@@ -204,7 +204,9 @@ fn holdings(node: u32, cluster: &Cluster) -> Option<String> {
     held.extend((replicas > 0).then(|| counted(replicas, "replica")));
     if cluster.nodes.iter().any(|it| it.node == node && it.votes) {
         held.push(match cluster.nodes.iter().find(|it| it.node != node && it.votes && it.away) {
-            Some(away) => format!("a vote (voter {} is away; start it or remove it)", away.node),
+            Some(away) => {
+                format!("a vote (node {} votes too and is away; start or remove it)", away.node)
+            }
             None => "a vote".to_owned(),
         });
     }
