@@ -1,13 +1,14 @@
 //! One connection: commands in, answers and messages out. Owns who the client is, and its producers and consumers; what
 //! the commands mean is in `requests`, `lookups`, `produce`, `consume`, `transact` and `watchers`. `input` reads them,
-//! `deferred` batches their work, `prefetch` holds back what needs remote storage, `responses` orders what takes a while,
-//! and `metered` counts them.
+//! `deferred` batches their work, `opening` and `prefetch` hold back what needs the metadata or remote storage, `responses`
+//! orders what takes a while, and `metered` counts them.
 
 mod consume;
 mod deferred;
 mod input;
 mod lookups;
 mod metered;
+mod opening;
 mod prefetch;
 mod produce;
 mod requests;
@@ -171,6 +172,7 @@ async fn run(
     let (waiting, prefetched) = prefetch::WaitingCommands::new();
     let mut session = Session {
         waiting,
+        openings: opening::Openings::default(),
         window: Window::new(ASSURED_REQUESTS, &front.settings.clients.account),
         front,
         outbox: outbox.clone(),
@@ -247,6 +249,7 @@ struct Session {
     outbox: Arc<Outbox>,
     responses: responses::Responses,
     deferred: deferred::Deferred,
+    openings: opening::Openings,
     waiting: prefetch::WaitingCommands,
     sequences: sequences::SequenceLoader,
     /// Limits the responses to come, except receipts.

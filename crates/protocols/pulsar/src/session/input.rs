@@ -10,7 +10,8 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::sync::{mpsc, watch};
 use tokio::task::block_in_place;
 
-use super::prefetch::{Prefetched, WaitingCommands};
+use super::opening::Openings;
+use super::prefetch::{Awaited, Prefetched, WaitingCommands};
 use super::{Session, SessionError};
 use crate::error::Refused;
 use crate::runtime;
@@ -24,7 +25,7 @@ const KEPT_BYTES_MAX: usize = 256 << 10;
 
 /// Bytes of a command above which it is charged to the node's memory, and leaves the threads that serve others. The thousand
 /// ids that clients acknowledge at a time need less.
-const LIGHT_BYTES_MAX: usize = 32 << 10;
+pub(super) const LIGHT_BYTES_MAX: usize = 32 << 10;
 
 /// Bytes of a command after which other connections have their turn.
 const SHORT_BYTES_MAX: usize = 4 << 10;
@@ -90,10 +91,12 @@ impl Session {
                 biased;
                 () = told_to_stop(&mut stop) => return Ok(()),
                 Some(ended) = prefetched.recv() => {
-                    Box::pin(WaitingCommands::resume(self, ended)).await?;
+                    if !Box::pin(self.resume(ended, &mut stop)).await? {
+                        return Ok(());
+                    }
                     continue;
                 }
-                arrived = runtime::timeout(timeout, reader.read_buf(&mut buffer)), if !self.waiting.is_full() => arrived,
+                arrived = runtime::timeout(timeout, reader.read_buf(&mut buffer)), if !WaitingCommands::is_full(self) => arrived,
                 never = self.watch_rights() => match never {},
             };
             match arrived {
@@ -192,6 +195,31 @@ impl Session {
     }
 
     async fn take_in_turn(
+        &mut self,
+        frame: Frame,
+        bytes: usize,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Result<bool, SessionError> {
+        let Some(frame) = Openings::keep(self, frame, bytes) else { return Ok(true) };
+        self.take_opened(frame, bytes, stop).await
+    }
+
+    /// Goes on with the commands that have waited for a read. False if the server stops first.
+    async fn resume(
+        &mut self,
+        (awaited, outcome): Prefetched,
+        stop: &mut watch::Receiver<bool>,
+    ) -> Result<bool, SessionError> {
+        match awaited {
+            Awaited::Metadata => Openings::resume(self, outcome, stop).await,
+            Awaited::Records(consumer) => {
+                WaitingCommands::resume(self, consumer, outcome).await.map(|()| true)
+            }
+        }
+    }
+
+    /// Takes a command that need not wait for the metadata.
+    pub(super) async fn take_opened(
         &mut self,
         frame: Frame,
         bytes: usize,

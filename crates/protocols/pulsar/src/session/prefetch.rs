@@ -25,15 +25,23 @@ const WAITING_BYTES_MAX: usize = 256 << 10;
 /// Reads what a command will need.
 type Prefetch = Pin<Box<dyn Future<Output = Result<(), Refused>> + Send>>;
 
-/// The client's number of a consumer, and how its prefetch has ended.
-pub(super) type Prefetched = (u64, Result<(), Refused>);
+/// What was read on another thread.
+pub(super) enum Awaited {
+    /// For the consumer with this number of the client's.
+    Records(u64),
+    /// For `opening`.
+    Metadata,
+}
+
+/// A read on another thread, and how it has ended.
+pub(super) type Prefetched = (Awaited, Result<(), Refused>);
 
 /// The commands of one connection that wait for a prefetch.
 pub(super) struct WaitingCommands {
     /// For each consumer, with their bytes. The prefetch is for the first.
     by_consumer: BTreeMap<u64, VecDeque<(Frame, usize)>>,
     bytes: usize,
-    ended: mpsc::UnboundedSender<Prefetched>,
+    pub(super) ended: mpsc::UnboundedSender<Prefetched>,
 }
 
 impl WaitingCommands {
@@ -42,8 +50,8 @@ impl WaitingCommands {
         (WaitingCommands { by_consumer: BTreeMap::new(), bytes: 0, ended }, receiver)
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.bytes > WAITING_BYTES_MAX
+    pub(super) fn is_full(session: &Session) -> bool {
+        session.waiting.bytes + session.openings.bytes > WAITING_BYTES_MAX
     }
 
     /// Keeps a command of `bytes` if it has to wait, and otherwise returns it.
@@ -60,7 +68,7 @@ impl WaitingCommands {
                 tokio::select! {
                     biased;
                     () = ended.closed() => {}
-                    outcome = prefetch => drop(ended.send((consumer, outcome))),
+                    outcome = prefetch => drop(ended.send((Awaited::Records(consumer), outcome))),
                 }
             });
         }
@@ -72,7 +80,8 @@ impl WaitingCommands {
     /// Executes the commands that have waited for a prefetch.
     pub(super) async fn resume(
         session: &mut Session,
-        (consumer, outcome): Prefetched,
+        consumer: u64,
+        outcome: Result<(), Refused>,
     ) -> Result<(), SessionError> {
         let mut outcome = Some(outcome);
         for (frame, bytes) in session.waiting.by_consumer.remove(&consumer).unwrap_or_default() {
@@ -94,7 +103,7 @@ impl WaitingCommands {
     }
 }
 
-fn consumer_of(command: &Command) -> Option<u64> {
+pub(super) fn consumer_of(command: &Command) -> Option<u64> {
     match command {
         Command::Subscribe(it) => Some(it.consumer_id),
         Command::Flow(it) => Some(it.consumer_id),
@@ -176,12 +185,13 @@ fn read_aside(
     })
 }
 
-/// Responds to a command whose records could not be read. Executing it would only read them again.
-fn refuse(session: &Session, command: &Command, refused: Refused) {
+/// Responds to a command for which a read has failed. Executing it would only repeat that.
+pub(super) fn refuse(session: &Session, command: &Command, refused: Refused) {
     let outbox = &session.outbox;
     row_of(command).inspect(|row| note_outcome(&session.front, row, Some(&refused)));
     match command {
         Command::Subscribe(it) => refuse_subscribe(outbox, it.request_id, it.consumer_id, refused),
+        Command::Producer(it) => outbox.refuse(it.request_id, refused),
         Command::Seek(it) => outbox.refuse(it.request_id, refused),
         Command::GetLastMessageId(it) => outbox.refuse(it.request_id, refused),
         Command::Ack(it) if it.request_id.is_some() => {

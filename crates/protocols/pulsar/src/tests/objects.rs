@@ -137,13 +137,21 @@ async fn a_message_is_delivered_once_it_is_uploaded() {
     assert!(matches!(consumer.receive().await, Command::Message(_)));
 }
 
-/// Metadata whose backup can be behind.
-struct BackedUp {
+/// Metadata whose backup can be behind, and whose reads of one key can hang.
+struct Troubled {
     meta: Arc<dyn MetaStore>,
     is_behind: AtomicBool,
+    hangs: AtomicBool,
 }
 
-impl MetaStore for BackedUp {
+impl Troubled {
+    fn new(is_behind: bool) -> Arc<Troubled> {
+        let meta = nodes::environment().meta;
+        Arc::new(Troubled { meta, is_behind: is_behind.into(), hangs: false.into() })
+    }
+}
+
+impl MetaStore for Troubled {
     fn backup_failure(&self) -> Option<String> {
         self.is_behind.load(Ordering::SeqCst).then(String::new)
     }
@@ -153,6 +161,7 @@ impl MetaStore for BackedUp {
     }
 
     fn get(&self, key: &Key) -> Result<Option<Versioned>, MetaError> {
+        thetis_types::testing::eventually("reads go on", || !self.hangs.load(Ordering::SeqCst));
         self.meta.get(key)
     }
 
@@ -183,7 +192,7 @@ impl MetaStore for BackedUp {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_commit_waits_for_a_backup_that_is_behind() {
-    let meta = Arc::new(BackedUp { meta: nodes::environment().meta, is_behind: true.into() });
+    let meta = Troubled::new(true);
     let (cluster, _) = start_on(meta.clone(), SYNC).await;
     let mut client = cluster.client(0).await;
     let begun = client.ask(Command::NewTransaction(Default::default())).await;
@@ -199,4 +208,25 @@ async fn a_commit_waits_for_a_backup_that_is_behind() {
     assert!(
         matches!(client.receive().await, Command::EndTransactionResponse(it) if it.error.is_none())
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_producers_and_consumers_wait_for_the_metadata_alone() {
+    let meta = Troubled::new(false);
+    let (cluster, _) = start_on(meta.clone(), "WAL_ONLY").await;
+    let mut client = cluster.producer(0).await;
+    meta.hangs.store(true, Ordering::SeqCst);
+    let second = wire::Producer { producer_id: 1, ..producer("second") };
+    let close = Command::CloseProducer(wire::Close { id: 1, ..Default::default() });
+    for command in [Command::Producer(Box::new(second)), close, subscribe("t")] {
+        client.socket.write_all(&command.frame(0)).await.unwrap();
+    }
+    assert_unanswered(&mut client).await;
+    client.send(0).await;
+    assert!(matches!(client.receive().await, Command::SendReceipt(_)));
+    meta.hangs.store(false, Ordering::SeqCst);
+    assert!(matches!(client.receive().await, Command::ProducerSuccess(_)));
+    for _ in ["close", "subscribe"] {
+        assert!(matches!(client.receive().await, Command::Success(_)));
+    }
 }
