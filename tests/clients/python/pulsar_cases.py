@@ -12,6 +12,7 @@ import queue
 import sys
 import threading
 import time
+import urllib.request
 from functools import partial
 
 import confluent_kafka
@@ -382,8 +383,12 @@ def any_node():
     same({wire.owner(address, it) for it in topics}, set(done("GET", "/brokers")))
     writers = [producer(it) for it in topics]
     for writer, value in itertools.product(writers, "abc"):
-        writer.send(value)
+        writer.send(value, key="Zoë")
     done("POST", "wide/subscription/s/skip/1")
+    for topic in topics:
+        peek = f"http://{http}/admin/v2/persistent/public/default/{topic}/subscription/s/position/1"
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(peek, timeout=PATIENCE_S) as response:
+            same(response.headers["X-Pulsar-partition-key"], "Zoë")
     same([done("GET", f"{it}/subscription/s/position/1") for it in topics], [b"b"] * 6)
     same(done("GET", "wide/partitioned-stats")["subscriptions"]["s"]["msgBacklog"], 12)
     same([admin("POST", f"{it}/subscription/none/skip_all")[0] for it in topics], [404] * 6)

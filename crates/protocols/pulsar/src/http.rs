@@ -159,7 +159,9 @@ async fn administer(client: Client, request: Request<Bytes>) -> Response {
             let mut response = payload.into_response();
             // What no header can say is left out.
             let said = said.into_iter().filter_map(|(name, value)| {
-                Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(value).ok()?))
+                let latin: Vec<u8> =
+                    value.chars().map(|it| it.try_into().ok()).collect::<Option<_>>()?;
+                Some((HeaderName::try_from(name).ok()?, HeaderValue::try_from(latin).ok()?))
             });
             response.headers_mut().extend(said);
             // `pulsar-admin` overlooks this header in any other case.

@@ -1,4 +1,4 @@
-//! The headers from which admin clients rebuild a message that they look at. A header can carry only printable ASCII.
+//! The headers from which admin clients rebuild a message that they look at. Java reads a header as Latin-1.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -9,7 +9,7 @@ use crate::rates::time_text;
 
 pub(super) fn headers(id: String, metadata: &Metadata) -> Vec<(String, String)> {
     let (key, is_encoded) = match &metadata.partition_key {
-        Some(key) if !key.chars().all(is_printable) || key.trim() != key => {
+        Some(key) if !key.chars().all(is_latin) || key.trim() != key => {
             (Some(STANDARD.encode(key)), Some(true))
         }
         key => (key.clone(), metadata.partition_key_b64_encoded),
@@ -35,6 +35,10 @@ fn is_printable(character: char) -> bool {
     matches!(character, ' '..='~')
 }
 
+fn is_latin(character: char) -> bool {
+    is_printable(character) || matches!(character, '\u{a0}'..='\u{ff}')
+}
+
 /// The same JSON in printable ASCII.
 fn escaped(json: &str) -> String {
     let escape = |unit: u16| match char::from_u32(unit.into()).filter(|it| is_printable(*it)) {
@@ -53,7 +57,7 @@ mod tests {
     #[test]
     fn text_that_is_no_ascii_survives_as_a_header() {
         let metadata = Metadata {
-            partition_key: Some("é".to_owned()),
+            partition_key: Some("€".to_owned()),
             properties: vec![KeyValue { key: "name".to_owned(), value: "é😀".to_owned() }],
             null_value: Some(true),
             sequence_id: 7,
@@ -62,7 +66,7 @@ mod tests {
         let headers = thetis_types::map_of(headers("1:2".to_owned(), &metadata));
         let said = |name: &str| headers[&format!("X-Pulsar-{name}")].as_str();
         assert_eq!(said("PROPERTY"), r#"{"name":"\u00e9\ud83d\ude00"}"#);
-        assert_eq!([said("partition-key"), said("partition-key-b64-encoded")], ["w6k=", "true"]);
+        assert_eq!([said("partition-key"), said("partition-key-b64-encoded")], ["4oKs", "true"]);
         assert_eq!([said("null-value"), said("sequence-id")], ["true", "7"]);
     }
 }
