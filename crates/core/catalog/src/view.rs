@@ -123,6 +123,13 @@ impl View {
         }
     }
 
+    /// One of those that `node` leads: if possible, one that has opened its journal.
+    #[must_use]
+    pub fn open_shard_of(&self, node: u32) -> Option<ShardId> {
+        let is_its = |shard: &ShardId| self.owner(*shard).is_some_and(|it| it.id == node);
+        self.open_shards().into_iter().filter(is_its).min_by_key(|it| self.is_unconfirmed(*it))
+    }
+
     pub(crate) fn is_unconfirmed(&self, shard: ShardId) -> bool {
         self.shards.get(&shard).is_some_and(|it| it.is_unconfirmed)
     }
@@ -143,6 +150,16 @@ impl View {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_partition_goes_to_a_shard_that_has_opened() {
+        let shard = |id| {
+            (ShardId(id), Shard { owner: Some(1), is_unconfirmed: id == 1, ..Shard::default() })
+        };
+        let nodes = [(1, Node { id: 1, ..Node::default() })].into();
+        let view = View { nodes, shards: [1, 2].map(shard).into(), ..View::default() };
+        assert_eq!([1, 2].map(|node| view.open_shard_of(node)), [Some(ShardId(2)), None]);
+    }
 
     #[test]
     fn a_node_that_has_lost_its_shards_names_only_the_others() {

@@ -37,9 +37,7 @@ pub(super) fn unload(
         partition.disconnect();
         return Ok(());
     };
-    let mut open = view.open_shards().into_iter();
-    let to = open.find(|it| view.owner(*it).is_some_and(|owner| owner.id == node));
-    let to = to.ok_or_else(|| {
+    let to = view.open_shard_of(node).ok_or_else(|| {
         let reason =
             format!("node {node} cannot accept partitions now; name another {DESTINATION}");
         Failure::new(StatusCode::PRECONDITION_FAILED, reason)
