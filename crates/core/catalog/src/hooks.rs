@@ -37,6 +37,14 @@ pub trait TopicHooks: Send + Sync {
     /// Something may be left. The names cannot be used until a later call succeeds.
     fn deleted(&self, deletion: &Deletion) -> Result<(), HookError>;
 
+    /// The ACLs that [`TopicHooks::deleted`] would remove with `topic`, as a restore names them.
+    ///
+    /// # Errors
+    /// They cannot be read.
+    fn revoked_with(&self, _topic: &Topic) -> Result<Vec<String>, HookError> {
+        Ok(Vec::new())
+    }
+
     /// Why a deleted topic cannot come back now, and the remedy.
     fn objection_to_restore(&self, _topic: &KeptTopic) -> Option<String> {
         None

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 
+use thetis_access::Change;
 use thetis_catalog::{
     CatalogError, Deletion, Format, HookError, KeptTopic, Location, Node, RetentionPolicies, Topic,
     TopicHooks, TopicRecord, TopicSpec, split_partition_name,
@@ -21,8 +22,8 @@ use crate::http::{copy_subscriptions, has_consumers};
 use crate::moves;
 use crate::names::TopicName;
 use crate::permissions::{Grants, HAS_PERMISSIONS, Scope};
-use crate::policies::Kind;
 use crate::policies::settings::choose_profiles;
+use crate::policies::{Kind, Policies};
 use crate::retention::AllPolicies;
 use crate::topics::{is_visible, partition_count};
 
@@ -58,6 +59,22 @@ impl TopicHooks for Front {
             forget_name(self, topic, deletion)?;
         }
         Ok(())
+    }
+
+    fn revoked_with(&self, topic: &Topic) -> Result<Vec<String>, HookError> {
+        let Some(name) = TopicName::of_stored(&topic.name) else { return Ok(Vec::new()) };
+        let own = self.policies.get(Kind::Topic, &name.to_string())?;
+        let Some(scope) = own_permissions(self, topic.format, &name, own.as_ref()) else {
+            return Ok(Vec::new());
+        };
+        let named = |change| match change {
+            Change::RemoveRule(rule) => Some(rule.to_string()),
+            _ => None,
+        };
+        Ok(revocation(&scope, self.permissions.grants(&scope)?)?
+            .into_iter()
+            .filter_map(named)
+            .collect())
     }
 
     /// Without its namespace, the topic would lack that namespace's retention.
@@ -129,6 +146,25 @@ fn name_to_ask(front: &Front, topic: &Topic) -> Option<TopicName> {
     TopicName::of_stored(&topic.name).filter(|_| can_ask)
 }
 
+/// The permissions that go with a topic which has these `policies`.
+fn own_permissions(
+    front: &Front,
+    format: Format,
+    name: &TopicName,
+    policies: Option<&Policies>,
+) -> Option<Scope> {
+    // The ACLs of a topic that is not administered through Pulsar outlive it, as in Apache Kafka.
+    // Nor may an ACL that Pulsar has not granted go with its topic, where that would open the name to everybody.
+    let opens = front.settings.access.state().rules.allows_without();
+    let has_permissions = (format == Format::Pulsar && !opens)
+        || policies.is_some_and(|it| it.contains_key(HAS_PERMISSIONS));
+    Scope::topic(name).ok().filter(|_| has_permissions)
+}
+
+fn revocation(scope: &Scope, grants: Grants) -> Result<Vec<Change>, Refused> {
+    scope.changes(&map_of(grants.into_keys().map(|role| (role, Vec::new()))))
+}
+
 /// Removes what is kept under the name of a deleted topic: its permissions, then the policies that say that it has some.
 pub(crate) fn forget_name(
     front: &Front,
@@ -137,20 +173,14 @@ pub(crate) fn forget_name(
 ) -> Result<(), Refused> {
     let Some(name) = TopicName::of_stored(&topic.name) else { return Ok(()) };
     let own = front.policies.get(Kind::Topic, &name.to_string())?;
-    // The ACLs of a topic that is not administered through Pulsar outlive it, as in Apache Kafka.
-    // Nor may an ACL that Pulsar has not granted go with its topic, where that would open the name to everybody.
-    let opens = front.settings.access.state().rules.allows_without();
-    let has_permissions = (topic.format == Format::Pulsar && !opens)
-        || own.as_ref().is_some_and(|policies| policies.contains_key(HAS_PERMISSIONS));
     let mut keys = Vec::new();
-    if has_permissions && let Ok(scope) = Scope::topic(&name) {
+    if let Some(scope) = own_permissions(front, topic.format, &name, own.as_ref()) {
         let grants = front.permissions.grants(&scope)?;
         let rescued = format!("{}{}", topic.name, thetis_access::RESCUED_SUFFIX);
         if front.catalog.get(&rescued).is_some() {
             front.permissions.keep_closed(rescued, &grants)?;
         }
-        let none: Grants = map_of(grants.into_keys().map(|role| (role, Vec::new())));
-        keys.extend(scope.changes(&none)?.into_iter().map(|change| change.into_write().key));
+        keys.extend(revocation(&scope, grants)?.into_iter().map(|change| change.into_write().key));
     }
     let revoked = Scope::topic(&name).ok().filter(|_| !keys.is_empty());
     for partition in front.policies.partitions_with_policies(&name)? {

@@ -11,8 +11,18 @@ def run(sites):
     west.thetis("topic", "restore", "wage")
     assert "User:hr" in west.thetis("acl", "list", "--topic", "wage")
 
+    # The permissions of a successor go with it, so they open nothing.
     west.thetis("topic", "delete", "wage")
-    west.thetis("acl", "delete", "--user", "hr", "--topic", "wage")
-    west.refuses("--accept-acls", "topic", "restore", "wage")
-    west.thetis("topic", "restore", "wage", "--accept-acls")
-    assert "User:hr" not in west.thetis("acl", "list", "--topic", "wage")
+    pulsar_admin(west, "PUT", "persistent/public/default/wage")
+    pulsar_admin(west, "POST", "persistent/public/default/wage/permissions/eve", ["consume"])
+    west.thetis("topic", "restore", "wage", "--replace")
+    acls = west.thetis("acl", "list", "--topic", "wage")
+    assert "User:hr" in acls and "User:eve" not in acls
+
+    pulsar_admin(west, "PUT", "persistent/public/default/bonus")
+    pulsar_admin(west, "POST", "persistent/public/default/bonus/permissions/hr", ["consume"])
+    west.thetis("topic", "delete", "bonus")
+    west.thetis("acl", "delete", "--user", "hr", "--topic", "bonus")
+    west.refuses("--accept-acls", "topic", "restore", "bonus")
+    west.thetis("topic", "restore", "bonus", "--accept-acls")
+    assert "User:hr" not in west.thetis("acl", "list", "--topic", "bonus")

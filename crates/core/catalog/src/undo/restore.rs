@@ -22,7 +22,7 @@ use crate::record::topic_key;
 use crate::topics::bytes_of;
 use crate::undo::grace::{DeleteMode, OPEN_TO_ALL};
 use crate::undo::kept_topic::states_key;
-use crate::{CatalogError, Format, KeptTopic, Topic, TopicRecord, TopicSpec, Undo, collision};
+use crate::{CatalogError, KeptTopic, Topic, TopicRecord, TopicSpec, Undo, collision};
 
 /// How often, and with what pause, a step is tried that needs leaders. One may be failing over.
 const TRIES_MAX: u32 = 100;
@@ -98,12 +98,16 @@ impl Undo {
         let name = &kept.topic.name;
         let mut now = self.grace_periods.acls(name);
         // The permissions of a Pulsar topic go with it, and come back with it.
+        if let Some(successor) = self.registry.get(name) {
+            for hooks in self.hooks.all() {
+                let revoked = hooks.revoked_with(&successor).map_err(|why| kept.refusal(why))?;
+                now.retain(|acl, _| !revoked.contains(acl));
+            }
+        }
         let rules = keyspace::ACL_RULES.key();
         if self.saved_keys(kept)?.iter().any(|(key, _)| key.is_under(&rules)) {
             now.remove(OPEN_TO_ALL);
-        } else if self.registry.get(name).is_some_and(|it| it.format == Format::Pulsar)
-            && self.grace_periods.is_open_without_own(name)
-        {
+        } else if now.is_empty() && self.grace_periods.is_open_without_own(name) {
             now.insert(OPEN_TO_ALL.to_owned(), true);
         }
         let added = now.iter().filter(|(acl, allows)| **allows && !kept.acls.contains_key(*acl));
@@ -175,7 +179,7 @@ impl Undo {
                 hooks.restoring(kept).map_err(|why| kept.refusal(format_args!("{why}; try again")))
             })?;
         }
-        // A replaced topic of another protocol may have had Pulsar's permissions too, and no others.
+        // A node without a Pulsar server cannot foresee which permissions go with a replaced topic.
         self.check_acls(kept, how)?;
         let mut record = kept.topic.clone();
         // Only its link could make a copy writable (docs/formats/links.md).
