@@ -185,7 +185,9 @@ fn how_it_differs(verdict: Verdict, is_wanted: bool) -> &'static str {
     match (verdict, is_wanted) {
         (Verdict::Write, true) => "only the source has it",
         (Verdict::Write, false) => "the source has revoked it",
-        (_, true) => "it was deleted here, and is not copied again",
+        (_, true) => {
+            "it was deleted here, alone or with its topic, and is not copied again; add it here if it is wanted"
+        }
         (_, false) => "only this cluster has it; delete it here if the source has revoked it",
     }
 }
