@@ -10,6 +10,7 @@ use thetis_meta::{
 };
 use thetis_net::Presence;
 use thetis_types::ColdSort;
+use thetis_types::retry::retry_while;
 
 use crate::api::{Error, Outcome};
 
@@ -20,6 +21,9 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Between two looks at the queue, for each run ahead.
 const PAUSE_PER_RUN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+
+/// How often a step towards the turn is sent if its outcome is unknown, as when the metadata's leader hangs.
+const SENDS_MAX: usize = 3;
 
 const HELD_UP: &str = "this node was held up, and another state may have been applied since; check which one is meant, and apply that again";
 
@@ -61,7 +65,7 @@ pub(super) fn in_turn<T>(
     meta: &dyn MetaStore,
     work: impl FnOnce(&ApplyTurn<'_>) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let lease = meta.grant_lease(TTL).map_err(not_begun)?;
+    let lease = until_known(|| meta.grant_lease(TTL))?;
     let (done, working) = mpsc::channel::<()>();
     let outcome = std::thread::scope(|scope| {
         scope.spawn(move || {
@@ -83,6 +87,14 @@ pub(super) fn in_turn<T>(
     outcome
 }
 
+/// Each step may happen twice: a spare lease lapses, and a late write can only end this turn.
+fn until_known<T>(step: impl Fn() -> Result<T, MetaError>) -> Result<T, Error> {
+    let mut resends = 1..SENDS_MAX;
+    let again =
+        |error: &MetaError| matches!(error, MetaError::Unknown { .. }) && resends.next().is_some();
+    retry_while(Duration::ZERO, step, again).map_err(not_begun)
+}
+
 /// The metadata's own message would say that a write may have happened, which is none of the state's.
 fn not_begun(error: MetaError) -> Error {
     tracing::warn!(%error, "the turn to apply a state was not taken");
@@ -96,7 +108,7 @@ fn queue() -> Key {
 /// Joins the queue, and waits until all earlier runs have left it. Returns its place.
 fn queue_up(meta: &dyn MetaStore, lease: LeaseId) -> Result<Key, Error> {
     let place = queue().number(lease.0);
-    let written = meta.write(Write::put(place.clone(), "").with_lease(lease)).map_err(not_begun)?;
+    let written = until_known(|| meta.write(Write::put(place.clone(), "").with_lease(lease)))?;
     let joined = written.done().ok_or_else(held_up)?;
     let mut earlier = read_under(meta, queue()).map_err(not_begun)?;
     earlier.retain(|it| it.stored.version < joined);
@@ -134,7 +146,7 @@ pub(super) fn is_held_up(error: &Error) -> bool {
 fn begin(meta: &dyn MetaStore) -> Result<ApplyTurn<'_>, Error> {
     let key = keyspace::APPLY_TURN.key().word("fence");
     let previous = meta.get(&key).map_err(not_begun)?.map(|it| it.version);
-    let written = meta.write(Write::put(key.clone(), "")).map_err(not_begun)?;
+    let written = until_known(|| meta.write(Write::put(key.clone(), "")))?;
     let fence = Guard { key, version: written.done().expect("the write has no condition") };
     Ok(ApplyTurn { meta, fence, previous })
 }
@@ -147,6 +159,7 @@ mod tests {
     use thetis_access::{Access, Change, Operation, Pattern, Permission, Resource, Rule, Settings};
     use thetis_catalog::{Catalog, Defaults, Format, TopicSpec};
     use thetis_meta::MemoryStore;
+    use thetis_meta::faults::{FaultRates, FaultyStore};
     use thetis_stream::{Engines, Limits, Store};
     use thetis_types::clock::{ManualClock, SeededEntropy};
     use thetis_types::testing::eventually;
@@ -184,6 +197,18 @@ mod tests {
             assert!(queued.is_ok());
         });
         assert_eq!(*made.lock().unwrap(), [1, 2, 3, 4, 5]);
+    }
+
+    #[test]
+    fn a_turn_is_taken_although_responses_are_lost() {
+        let rates = FaultRates { lose_answer: 100, lose_request: 100, ..FaultRates::default() };
+        let is_taken = |seed: &u64| {
+            let memory = Arc::new(MemoryStore::new(Arc::new(ManualClock::default())));
+            let meta = FaultyStore::new(memory, Arc::new(SeededEntropy::new(*seed)), rates);
+            in_turn(&meta, |_| Ok(())).is_ok()
+        };
+        // Without repeats, half of them would fail.
+        assert!((0..100).filter(is_taken).count() > 90);
     }
 
     #[test]
