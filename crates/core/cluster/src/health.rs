@@ -37,10 +37,14 @@ pub(crate) struct ShardOpenings {
 }
 
 impl ShardOpenings {
-    /// Each failed opening ends a term, so the time goes on while a shard has no leader.
-    pub(crate) fn follow(&self, shards: &[ShardId], leaderless: &[ShardId], now: Duration) {
+    /// Each failed opening ends a term, so the time goes on until some node has opened the shard.
+    pub(crate) fn follow(&self, shards: &[ShardId], me: u32, state: &State, now: Duration) {
+        let is_open_nowhere = |shard: &ShardId| {
+            let is_of_others = state.terms.get(shard).is_some_and(|it| it.0.owner != Some(me));
+            is_of_others && state.status(*shard).is_none() && !state.has_silent_leader(*shard)
+        };
         let mut since = self.unopened_since.lock();
-        since.retain(|shard, _| shards.contains(shard) || leaderless.contains(shard));
+        since.retain(|shard, _| shards.contains(shard) || is_open_nowhere(shard));
         for shard in shards {
             since.entry(*shard).or_insert(now);
         }
@@ -81,7 +85,7 @@ struct Health {
 }
 
 impl Health {
-    fn look_at_nodes(&mut self, state: &State, hung: &[u32]) {
+    fn look_at_nodes(&mut self, state: &State, hung: &[u32], has_metadata: bool) {
         for node in state.nodes.keys() {
             let fault = |code, what| Fault::new(code, format_args!("node {node}"), what);
             if state.alive.contains(node) {
@@ -98,6 +102,8 @@ impl Health {
                 continue;
             }
             let remedy = match state.shards_that_need(*node).is_empty() {
+                // A removal needs the metadata.
+                true if !has_metadata => String::new(),
                 true => {
                     format!(", or run `thetis cluster remove {node}` if it is permanently lost")
                 }
@@ -301,7 +307,8 @@ impl ClusterHealth {
     fn health(&self) -> Health {
         let state = self.local.state();
         let mut health = Health::default();
-        health.look_at_nodes(&state, &self.disk_watch.hung_nodes());
+        let has_metadata = self.metadata_silence().is_none();
+        health.look_at_nodes(&state, &self.disk_watch.hung_nodes(), has_metadata);
         for &shard in state.terms.keys() {
             if self.server.storage.is_fenced() {
                 health.unserved.push(Fault::new(
@@ -338,7 +345,7 @@ impl ClusterHealth {
                      permanently lost, `thetis cluster elect` shows what would be lost without them",
                     state.replica_nodes(shard)
                 ));
-            } else {
+            } else if leader == Some(self.local.me) {
                 health.unserved.extend(self.opening_fault(shard));
             }
             // Its followers count as unavailable until it has reached them.
@@ -362,16 +369,34 @@ impl ClusterHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::records::Purpose;
+    use crate::tests::states::{add_shard, with_nodes};
 
     #[test]
-    fn failed_openings_add_up_until_the_shard_is_open_or_has_another_leader() {
+    fn failed_openings_add_up_until_the_shard_is_open() {
         let (unopened, shard, at) = (ShardOpenings::default(), ShardId(1), Duration::from_secs);
-        unopened.follow(&[], &[shard], at(1));
-        unopened.follow(&[shard], &[], at(2));
-        unopened.follow(&[], &[shard], at(3));
-        unopened.follow(&[shard], &[], at(4));
+        let led_by = |node| {
+            let mut state = with_nodes(2);
+            add_shard(&mut state, 1, Purpose::Open, &[node]);
+            state
+        };
+        unopened.follow(&[], 1, &led_by(2), at(1));
+        unopened.follow(&[shard], 1, &led_by(1), at(2));
+        unopened.follow(&[], 1, &led_by(2), at(3));
+        unopened.follow(&[shard], 1, &led_by(1), at(4));
         assert_eq!(unopened.unopened_since.lock().get(&shard), Some(&at(2)));
-        unopened.follow(&[], &[], at(5));
+        unopened.follow(&[], 1, &led_by(1), at(5));
         assert!(unopened.unopened_since.lock().is_empty());
+    }
+
+    #[test]
+    fn a_removal_is_advised_only_if_it_can_work() {
+        let mut state = with_nodes(2);
+        state.alive.remove(&2);
+        for has_metadata in [false, true] {
+            let mut health = Health::default();
+            health.look_at_nodes(&state, &[], has_metadata);
+            assert_eq!(health.nodes_away[0].what.contains("cluster remove 2"), has_metadata);
+        }
     }
 }

@@ -101,15 +101,13 @@ impl ShardReconciler {
             served.disk.stop();
             self.begin_letting_go(served, state);
         }
-        let (mut unopened, mut leaderless) = (Vec::new(), Vec::new());
+        let mut unopened = Vec::new();
         for (&shard, (term, version)) in state.terms.iter().filter(|_| !is_barred) {
             let is_mine = term.owner == Some(self.local.me);
             let served = self.server.served(shard);
             let is_open = served.as_ref().is_some_and(|it| it.is_open.load(Ordering::Relaxed));
             if is_mine && !is_open && !term.without_journal {
                 unopened.push(shard);
-            } else if term.owner.is_none() {
-                leaderless.push(shard);
             }
             if let Some(served) = served {
                 // Oxia may give a record another version when it splits a shard. The old one guards nothing then.
@@ -148,7 +146,7 @@ impl ShardReconciler {
                 self.server.begin(shard, state, move |_, state| takeovers.take_over(shard, state));
             }
         }
-        self.openings.follow(&unopened, &leaderless, now);
+        self.openings.follow(&unopened, self.local.me, state, now);
     }
 
     fn begin_letting_go(&self, served: Arc<Served>, state: &Arc<State>) {
