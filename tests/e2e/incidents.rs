@@ -122,6 +122,29 @@ fn a_node_that_restarts_with_other_settings_is_named_and_does_no_harm() {
 }
 
 #[test]
+#[ignore = "ci: nightly"]
+fn a_node_without_the_bucket_gives_up_older_records_in_it() {
+    let bucket = tempfile::tempdir().unwrap();
+    let objects = format!("--objects=file://{}", bucket.path().display());
+    let mut nodes = Server::builder().flags([&objects]).cluster(3);
+    nodes.await_balance();
+    let written = Writer::start(&nodes.bootstrap(), "OBJECT_WAL_ASYNC_OBJECT").finish();
+    let alter = [
+        "alter",
+        &written.topic,
+        "--set=thetis.profile=WAL_ONLY",
+        "--server",
+        nodes[0].bootstrap(),
+    ];
+    assert!(thetis_e2e::server::run("topic").args(alter).status().unwrap().success());
+    nodes[2].stop(Stop::Term);
+    nodes[2].remove_flag(&objects);
+    nodes[2].start_again();
+    await_verdict(&nodes[0], "it has no objects.url");
+    written.check(&nodes[0]);
+}
+
+#[test]
 #[ignore = "ci: slow"]
 fn a_new_node_that_lacks_a_listener_gets_replicas_and_harms_no_other() {
     let nodes = Server::builder().listen(&[Pulsar]).cluster(2);

@@ -39,8 +39,14 @@ pub(crate) fn check_guards(
     Ok(())
 }
 
-/// Why `me` should lead no shard: it lacks something that clients need, and that another node has.
-pub(crate) fn lack(me: u32, state: &State, catalog: &Catalog) -> Option<&'static str> {
+/// Why `me` should lead no shard: it lacks something that clients need, and that another node has. Topics that have left
+/// the bucket's profiles still need it for their older records, which `has_missed_bucket` says.
+pub(crate) fn lack(
+    me: u32,
+    state: &State,
+    catalog: &Catalog,
+    has_missed_bucket: bool,
+) -> Option<&'static str> {
     let own = state.nodes.get(&me)?;
     let lacks = |has: fn(&NodeRecord) -> bool| !has(own) && state.live_others(me).any(has);
     // A topic without a profile of its own has that of the node that has created it.
@@ -52,7 +58,7 @@ pub(crate) fn lack(me: u32, state: &State, catalog: &Catalog) -> Option<&'static
     let all_others = |has: &dyn Fn(&NodeRecord) -> bool| {
         state.live_others(me).next().is_some() && state.live_others(me).all(has)
     };
-    if lacks(|it| it.has_bucket) && is_in_use(Profile::needs_objects) {
+    if lacks(|it| it.has_bucket) && (has_missed_bucket || is_in_use(Profile::needs_objects)) {
         return Some("it has no objects.url, and topics need the bucket; set it");
     }
     if lacks(|it| it.reaches_bookkeeper.is_some()) && is_in_use(|it| it.home() == Home::BookKeeper)

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use thetis_journal::Refusal;
@@ -17,6 +17,7 @@ use crate::drift;
 use crate::local::{LOOK_EVERY, LocalNode};
 use crate::reboot::settle_reboot;
 use crate::records::{Follower, NodeRecord, State, change_node};
+use crate::relapse::Relapses;
 use crate::same_bucket::OTHER_BUCKET;
 use crate::served::Served;
 use crate::server::ShardServer;
@@ -47,6 +48,8 @@ enum Hindrance {
     /// It cannot call these nodes, which others can.
     CannotCall(Vec<u32>),
     CannotBeCalled,
+    /// See [`Relapses`].
+    Unsteady,
     NoBookKeeper,
     NoBucket,
     OtherBucket,
@@ -73,6 +76,7 @@ impl Hindrance {
             Hindrance::CannotBeCalled => {
                 "its replicas are unavailable to all other nodes; check its disk and the network"
             }
+            Hindrance::Unsteady => "its network fails again and again; check it for loss and delay",
             Hindrance::NoBucket => {
                 "it cannot use the object store, although other nodes can; check its network, its credentials and its clock"
             }
@@ -112,6 +116,8 @@ pub(crate) struct FitnessWatch {
     disk_watch: Arc<DiskWatch>,
     /// The recent terms that this node could not serve.
     failures: Mutex<Vec<Failure>>,
+    /// Whether it has led a stream with records in a bucket that it lacks. That outlasts the handover.
+    has_missed_bucket: AtomicBool,
     /// By the monotonic clock.
     reboot_wait_ends: Duration,
 }
@@ -128,6 +134,7 @@ impl FitnessWatch {
             server: server.clone(),
             disk_watch: disk_watch.clone(),
             failures: Mutex::default(),
+            has_missed_bucket: AtomicBool::new(false),
             reboot_wait_ends: local.now() + reboot_wait,
         })
     }
@@ -153,6 +160,7 @@ impl FitnessWatch {
         let mut hindrance: Option<Hindrance> = None;
         let (mut since, mut cut_off_since) = (None, None);
         let (mut next_probe, mut next_probed) = (Duration::ZERO, 0);
+        let mut relapses = Relapses::default();
         let bucket = self.server.storage.objects.as_ref();
         let mut bucket = bucket.map(|it| BucketReach::new(&self.local, &it.backup));
         while !self.local.is_over() {
@@ -183,7 +191,11 @@ impl FitnessWatch {
                 .or(is_cut_off.then_some(Hindrance::NoBookKeeper))
                 .or(lacks_bucket.then_some(Hindrance::NoBucket));
             if !self.disk_watch.presence.is_displaced.load(Ordering::Relaxed) {
-                self.publish(hindrance.as_ref(), &state);
+                let is_unsteady = self.is_unsteady(&mut relapses, hindrance.as_ref(), &state);
+                self.publish(
+                    hindrance.as_ref().or(is_unsteady.then_some(&Hindrance::Unsteady)),
+                    &state,
+                );
                 settle_reboot(&self.server, self.reboot_wait_ends, &state);
             }
             let is_missed =
@@ -193,10 +205,28 @@ impl FitnessWatch {
         }
     }
 
+    /// Whether a fault of the network is over, but too recent.
+    fn is_unsteady(
+        &self,
+        relapses: &mut Relapses,
+        hindrance: Option<&Hindrance>,
+        state: &State,
+    ) -> bool {
+        let has_fault =
+            matches!(hindrance, Some(Hindrance::CannotCall(_) | Hindrance::CannotBeCalled))
+                || state.complaint_about(self.local.me).is_some_and(|it| it.is_cut_off);
+        relapses.is_unsteady(has_fault, self.local.now()) && !has_fault
+    }
+
     fn publish(&self, hindrance: Option<&Hindrance>, state: &State) {
         let can_follow = matches!(
             hindrance,
-            Some(Hindrance::Lack(_) | Hindrance::OtherBucket | Hindrance::NoBucket)
+            Some(
+                Hindrance::Lack(_)
+                    | Hindrance::OtherBucket
+                    | Hindrance::NoBucket
+                    | Hindrance::Unsteady
+            )
         );
         let hindrance = hindrance.map(Hindrance::text);
         let Some(known) = state.nodes.get(&self.local.me) else { return };
@@ -220,7 +250,11 @@ impl FitnessWatch {
     }
 
     fn lack(&self, state: &State) -> Option<&'static str> {
-        drift::lack(self.local.me, state, &self.server.catalog)
+        let catalog = &self.server.catalog;
+        if catalog.stores().iter().any(|it| thetis_stream::misses_object_store(it)) {
+            self.has_missed_bucket.store(true, Ordering::Relaxed);
+        }
+        drift::lack(self.local.me, state, catalog, self.has_missed_bucket.load(Ordering::Relaxed))
     }
 
     fn has_other_bucket(&self) -> bool {
@@ -302,8 +336,8 @@ impl FitnessWatch {
             Hindrance::OtherBucket => self.has_other_bucket(),
             Hindrance::Lack(what) => self.lack(state) == Some(what),
             Hindrance::NoBookKeeper => self.is_cut_off_alone(state),
-            // It is found again in each round.
-            Hindrance::NoBucket => false,
+            // These are found again in each round.
+            Hindrance::NoBucket | Hindrance::Unsteady => false,
             Hindrance::CannotCall(nodes) => {
                 nodes.iter().any(|node| state.alive.contains(node) && !self.can_call(*node, state))
             }

@@ -94,6 +94,7 @@ mod reconciler;
 mod records;
 mod recovered;
 mod registration;
+mod relapse;
 mod relocate;
 mod replaced;
 mod replicas;

@@ -102,6 +102,8 @@ pub(crate) struct StoreContext {
     pub(crate) waiting: OnceLock<BTreeSet<StreamId>>,
     /// Set if they wait for BookKeeper.
     pub(crate) bookkeeper_outage: OnceLock<EngineOutage>,
+    /// Whether a stream has used an object store, and none is configured.
+    pub(crate) misses_object_store: AtomicBool,
     /// See [`crate::Store::watch_replicas`].
     pub(crate) has_stale_replica: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     pub(crate) incarnation: u32,

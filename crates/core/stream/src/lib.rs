@@ -79,8 +79,9 @@ pub use signal::{Listener, Signal};
 pub use state::Session;
 pub use store::{
     NewStream, NextPart, OpenReport, Store, StreamSpec, Timekeeper, bookkeeper_outage,
-    earlier_parts, erase_streams, has_streams, is_journal_unused, measure_lag_records, part_record,
-    plan_elsewhere, reserve_parts, was_opened, withhold_bookkeeper_streams,
+    earlier_parts, erase_streams, has_streams, is_journal_unused, measure_lag_records,
+    misses_object_store, part_record, plan_elsewhere, reserve_parts, was_opened,
+    withhold_bookkeeper_streams,
 };
 pub use thetis_wal::ownership::{NAMES_MAX, NameBinding, Note, hash};
 pub use thetis_wal::reference::{Origin, Reference, Resolver};

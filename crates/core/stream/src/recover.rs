@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use thetis_types::{ColdSort, Head, Home, Offset, StreamId, set_of};
 use thetis_wal::{Log, LogId, RecoveredLog};
@@ -152,6 +153,9 @@ pub(crate) fn recover(
 ) -> Stream {
     let chain = record.chain(id);
     let (open, sealed) = chain.split_last().expect("a chain has an open segment");
+    if record.in_objects && !shared.engines.has(Home::Object) {
+        shared.misses_object_store.store(true, Ordering::Relaxed);
+    }
     let own = found.take(open.log, open.home);
     let copy = match open.home {
         Home::Journal | Home::BookKeeper => found.take(open.log, Home::Object),

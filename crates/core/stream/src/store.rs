@@ -42,6 +42,7 @@ mod without_journal;
 pub use catch_up::was_opened;
 pub use create::{NewStream, StreamSpec, plan_elsewhere};
 pub use erase::{erase_streams, has_streams};
+pub use faults::misses_object_store;
 pub use metrics::measure_lag_records;
 pub use parts::{NextPart, earlier_parts, part_record, reserve_parts};
 pub use time::Timekeeper;

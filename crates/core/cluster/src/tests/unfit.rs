@@ -108,6 +108,13 @@ fn a_shard_leaves_a_node_that_reaches_only_the_metadata() {
     says(&others[0], "it cannot call other nodes");
     gate.close_to(&[]);
     whole(&[&first, &others[0], &others[1]]);
+    eventually("it has its shard back", || {
+        first.server.served(ShardId(0)).is_some_and(|it| it.store().is_some())
+    });
+    gate.close_to(&others.each_ref());
+    says(&others[0], "it cannot call other nodes");
+    gate.close_to(&[]);
+    says(&others[0], "its network fails again and again");
 }
 
 #[test]

@@ -13,6 +13,12 @@ use super::without_bookkeeper::bookkeeper_fault;
 use crate::context::waits::{FailedRead, Medium, UNREADABLE_MAX, WAIT_MAX};
 use crate::lane::Uploader;
 
+/// Whether a stream of `store` may have records in an object store, and none is configured.
+#[must_use]
+pub fn misses_object_store(store: &Store) -> bool {
+    store.shared.misses_object_store.load(Ordering::Relaxed)
+}
+
 impl Store {
     /// The faults that clients notice. Call it every few seconds: a wait counts from the first call that finds it. `name`
     /// says what operators call a stream. Does no I/O.

@@ -76,6 +76,7 @@ impl Store {
             arrivals: ArrivalMarks::default(),
             waiting: OnceLock::new(),
             bookkeeper_outage: OnceLock::new(),
+            misses_object_store: AtomicBool::new(false),
             resolved: ResolvedAttempts::default(),
             has_stale_replica: OnceLock::new(),
             incarnation: 0,
