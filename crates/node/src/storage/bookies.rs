@@ -94,7 +94,9 @@ impl Bookies {
     /// The error of an opening while BookKeeper as a whole is unavailable.
     fn outage(self: &Arc<Self>, why: &str) -> io::Error {
         let bookies = Arc::clone(self);
-        EngineOutage::error(why.to_owned(), move || bookies.is_reachable())
+        EngineOutage::error(why.to_owned(), move || {
+            bookies.client.get().is_some_and(|it| it.is_back())
+        })
     }
 }
 

@@ -172,6 +172,12 @@ impl Client {
         !self.bookies.is_cut_off()
     }
 
+    /// The same, and the bookies have done so for long enough to end an outage.
+    #[must_use]
+    pub fn is_back(&self) -> bool {
+        self.bookies.are_back(&std::collections::BTreeSet::new())
+    }
+
     /// The id of the cluster.
     #[must_use]
     pub fn instance(&self) -> &str {

@@ -94,7 +94,7 @@ fn open_error(owned: &Owned, error: &dyn Display) -> io::Error {
     let names = Vec::from_iter(absent.iter().map(String::as_str)).join(", ");
     let client = Arc::clone(&owned.client);
     EngineOutage::error(format!("{why}; start these bookies: {names}"), move || {
-        client.is_reachable() && absent.iter().any(|name| client.bookies.responds(name))
+        client.bookies.are_back(&absent)
     })
 }
 

@@ -173,6 +173,10 @@ impl Bookie {
         self.incident().is_some() && self.has_responded_within(time)
     }
 
+    pub(super) fn is_steady(&self) -> bool {
+        self.line.condition.lock().is_steady(self.line.now())
+    }
+
     pub(super) fn has_failed_within(&self, time: Duration) -> bool {
         self.line.condition.lock().failed_at.is_some_and(|at| self.line.now() <= at + time)
     }
@@ -312,7 +316,7 @@ impl Line {
         }
         let (mut condition, now) = (self.condition.lock(), self.now());
         let time = now.saturating_sub(sent.at);
-        (condition.failure, condition.responded_at) = (None, Some(now));
+        condition.note_response(now);
         if sent.is_read {
             condition.read = Some((time, now));
         } else if sent.is_add && complaint.is_none() && time < SLOW_ADD {

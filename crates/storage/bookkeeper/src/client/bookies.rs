@@ -1,14 +1,14 @@
 //! The bookies of the cluster: which are registered, which respond, and which of them a ledger should get. Two threads keep
 //! that up to date, also while nothing is written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use super::bookie::{Bookie, Dialer, SLOW_ADD};
-use super::condition::Standing;
+use super::condition::{SILENCE_MAX, Standing};
 use super::placement::Racks;
 use super::url::host_and_port;
 use super::{Error, Ledger, Purpose, racks, wire};
@@ -19,8 +19,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const CALM_LOOKS: u32 = 8;
 /// The racks are read again after so many looks, which is a multiple of that.
 const RACK_LOOKS: u32 = 40;
-/// A node that has heard too few bookies for this long, or no list for twice as long, is cut off.
-const SILENCE_MAX: Duration = Duration::from_secs(6);
 /// The connection to a bookie that is not registered is given up when it has been unused for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(120);
 
@@ -197,6 +195,15 @@ impl Bookies {
         let heard = list.registered().filter(|it| self.get(it).has_responded_within(SILENCE_MAX));
         heard.count() < self.dialer.url.ack_quorum
             || self.dialer.clock.monotonic() > list.listed_at + 2 * SILENCE_MAX
+    }
+
+    /// Whether enough bookies have been responding for some seconds, and so has `one_of` these, if any are named.
+    pub(crate) fn are_back(&self, one_of: &BTreeSet<String>) -> bool {
+        let list = self.list();
+        let steady = Vec::from_iter(list.registered().filter(|it| self.get(it).is_steady()));
+        !self.is_cut_off()
+            && steady.len() >= self.dialer.url.ack_quorum
+            && (one_of.is_empty() || steady.iter().any(|it| one_of.contains(*it)))
     }
 
     pub(super) fn too_few(&self, well: usize) -> Error {

@@ -11,6 +11,11 @@ const DOUBLINGS_MAX: u32 = 4;
 /// How long the time of a read counts. After that, a slow bookie gets another try.
 const READ_TIME_LASTS: Duration = Duration::from_secs(10);
 
+/// A bookie that has not responded for this long is silent.
+pub(super) const SILENCE_MAX: Duration = Duration::from_secs(6);
+/// How long it must then respond to count as back. A shard stands still while it is opened with bookies that hang again.
+const STEADY_MIN: Duration = Duration::from_secs(3);
+
 /// Whether a bookie should get entries. The best comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Standing {
@@ -31,7 +36,9 @@ pub(super) struct BookieCondition {
     relapses: u32,
     /// Changes with each failure and refusal, after which the bookie may lack entries.
     pub(super) incident: u64,
-    pub(super) responded_at: Option<Duration>,
+    responded_at: Option<Duration>,
+    /// Its first response after a silence.
+    back_at: Duration,
     pub(super) asked_at: Duration,
     /// How long the last read took, and when it ended.
     pub(super) read: Option<(Duration, Duration)>,
@@ -71,11 +78,36 @@ impl BookieCondition {
     pub(super) fn has_responded_within(&self, time: Duration, now: Duration) -> bool {
         self.responded_at.is_some_and(|at| now <= at + time)
     }
+
+    pub(super) fn note_response(&mut self, now: Duration) {
+        if self.failure.take().is_some() || !self.has_responded_within(SILENCE_MAX, now) {
+            self.back_at = now;
+        }
+        self.responded_at = Some(now);
+    }
+
+    /// Whether it responds, and has done so for some seconds.
+    pub(super) fn is_steady(&self, now: Duration) -> bool {
+        self.failure.is_none()
+            && self.has_responded_within(SILENCE_MAX, now)
+            && self.responded_at >= Some(self.back_at + STEADY_MIN)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bookie_that_responds_for_a_moment_is_not_back() {
+        let (mut condition, at) = (BookieCondition::default(), Duration::from_secs);
+        for (second, is_steady) in [(10, false), (11, false), (20, false), (22, false), (23, true)]
+        {
+            condition.note_response(at(second));
+            assert_eq!(condition.is_steady(at(second + 5)), is_steady, "at {second} s");
+        }
+        assert!(!condition.is_steady(at(30)));
+    }
 
     /// Each try costs the journal two more ledgers.
     #[test]
