@@ -2,7 +2,8 @@
 //! (docs/operations/cluster-drills.md).
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, BufRead as _};
+use std::process::Stdio;
 use std::thread;
 
 use thetis_e2e::cluster::Cluster;
@@ -18,6 +19,34 @@ pub(crate) fn ask(node: &Server, words: &str) -> String {
     let (is_done, said) = node.command(words);
     assert!(is_done, "{words}: {said}");
     said
+}
+
+#[test]
+#[ignore = "ci: nightly"]
+fn a_drain_says_that_all_nodes_are_drained() {
+    let nodes = three();
+    ask(&nodes[0], "cluster drain 1");
+    ask(&nodes[0], "cluster drain 2");
+    let mut drain = run("cluster");
+    drain.args(["drain", "3", "--admin", nodes[2].admin()]).stderr(Stdio::piped());
+    let mut drain = drain.spawn().unwrap();
+    let mut lines = io::BufReader::new(drain.stderr.take().unwrap()).lines();
+    let said = lines.find_map(|it| it.ok().filter(|it| it.starts_with("waiting"))).unwrap();
+    assert!(said.contains("thetis cluster resume"), "{said}");
+    ask(&nodes[0], "cluster resume 1");
+    assert!(drain.wait().unwrap().success());
+}
+
+#[test]
+#[ignore = "ci: nightly"]
+fn a_decommissioning_names_the_voter_that_is_away() {
+    let mut nodes = Server::builder().cluster(4);
+    let votes = |node: usize| nodes[0].status()["nodes"][node]["votes"] == true;
+    eventually("three nodes vote", || (0..4).filter(|it| votes(*it)).count() >= 3);
+    let away = (1..4).find(|it| votes(*it)).unwrap();
+    nodes[away].stop(Stop::Kill);
+    let named = format!("node {} votes too and is away", away + 1);
+    eventually(&named, || nodes[0].command("cluster decommission 1 --dry-run").1.contains(&named));
 }
 
 #[test]

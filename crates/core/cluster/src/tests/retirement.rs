@@ -28,6 +28,19 @@ fn start(place: &Place, name: u64, shard_bytes_max: u64) -> Started {
     node
 }
 
+/// That keeps their periods in step.
+#[test]
+fn nodes_are_asked_for_their_load_while_balancing_is_off() {
+    let place = Place::new();
+    let nodes = [start(&place, 11, u64::MAX), place.start(12)];
+    let (asks, asked) = std::sync::mpsc::channel();
+    crate::calls::LOAD.serve(&nodes[1].local.replica_service, move |_| {
+        let _ = asks.send(());
+        None
+    });
+    eventually("the other node is asked", || asked.try_recv().ok());
+}
+
 fn state(place: &Place) -> State {
     State::read(&*place.environment.meta).unwrap()
 }
