@@ -153,9 +153,8 @@ pub(crate) fn recover(
 ) -> Stream {
     let chain = record.chain(id);
     let (open, sealed) = chain.split_last().expect("a chain has an open segment");
-    if record.in_objects && !shared.engines.has(Home::Object) {
-        shared.misses_object_store.store(true, Ordering::Relaxed);
-    }
+    let misses_objects = record.in_objects && !shared.engines.has(Home::Object);
+    shared.misses_object_store.fetch_or(misses_objects, Ordering::Relaxed);
     let own = found.take(open.log, open.home);
     let copy = match open.home {
         Home::Journal | Home::BookKeeper => found.take(open.log, Home::Object),

@@ -91,7 +91,7 @@ impl Session {
                 biased;
                 () = told_to_stop(&mut stop) => return Ok(()),
                 Some(ended) = prefetched.recv() => {
-                    if !Box::pin(self.resume(ended, &mut stop)).await? {
+                    if !Box::pin(resume(self, ended, &mut stop)).await? {
                         return Ok(());
                     }
                     continue;
@@ -204,20 +204,6 @@ impl Session {
         self.take_opened(frame, bytes, stop).await
     }
 
-    /// Goes on with the commands that have waited for a read. False if the server stops first.
-    async fn resume(
-        &mut self,
-        (awaited, outcome): Prefetched,
-        stop: &mut watch::Receiver<bool>,
-    ) -> Result<bool, SessionError> {
-        match awaited {
-            Awaited::Metadata => Openings::resume(self, outcome, stop).await,
-            Awaited::Records(consumer) => {
-                WaitingCommands::resume(self, consumer, outcome).await.map(|()| true)
-            }
-        }
-    }
-
     /// Takes a command that need not wait for the metadata.
     pub(super) async fn take_opened(
         &mut self,
@@ -250,6 +236,20 @@ impl Session {
             room = runtime::timeout(STALL_MAX, self.outbox.room_for_responses()) => {
                 room.map(|()| true).map_err(|_| SessionError::Unread)
             }
+        }
+    }
+}
+
+/// Goes on with the commands that have waited for a read. False if the server stops first.
+async fn resume(
+    session: &mut Session,
+    (awaited, outcome): Prefetched,
+    stop: &mut watch::Receiver<bool>,
+) -> Result<bool, SessionError> {
+    match awaited {
+        Awaited::Metadata => Openings::resume(session, outcome, stop).await,
+        Awaited::Records(consumer) => {
+            WaitingCommands::resume(session, consumer, outcome).await.map(|()| true)
         }
     }
 }
