@@ -216,7 +216,7 @@ class Sites:
             assert len(cluster["nodes"]) == 3 and not cluster["moves_pending"], cluster
             for shard in cluster["shards"]:
                 # That of a replaced node may stay for days, so it is left to the sizes.
-                assert shard["owner"] == shard["home"] or shard["purpose"] == "closed", shard
+                assert shard["home"] in (shard["owner"], None), shard
                 assert len(shard["copies"]) == 3, shard
             # Only now, because a shard that has just returned home is not open yet.
             faults = [it for node in self.nodes for it in node.problems() if it["severity"] != "warning"]
