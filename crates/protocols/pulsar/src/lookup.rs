@@ -7,9 +7,18 @@ use thetis_catalog::{Location, Named, Node, Partition};
 use crate::creation::create_for;
 use crate::error::Refused;
 use crate::front::Front;
-use crate::names::TopicName;
+use crate::names::{DEFAULT_NAMESPACE, TopicName};
 use crate::settings::{ENCRYPTED, PLAIN, Settings, Urls, urls_of};
 use crate::topics::partition_count;
+
+/// Whether a question about `topic` cannot be answered from memory.
+pub(crate) fn needs_metadata(front: &Front, topic: &str) -> bool {
+    let is_known = |name: &TopicName| front.catalog.get(&name.stored()).is_some();
+    TopicName::parse(topic).filter(|it| !it.is_coordinator()).is_some_and(|name| {
+        name.namespace != DEFAULT_NAMESPACE
+            || !(is_known(&name) || name.partition().is_some_and(|(it, _)| is_known(&it)))
+    })
+}
 
 /// How many partitions a client is told that a topic has; 0 if it is one itself, or will be.
 pub(crate) fn partitions_of(

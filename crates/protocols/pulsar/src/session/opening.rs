@@ -1,10 +1,11 @@
 //! Keeps a connection going while the metadata does not respond. A new producer or consumer reads it several times, and the
 //! connection would stand still for each read. So such commands wait here until one read on another thread has ended, and so do
-//! the later commands of these producers and consumers.
+//! the later commands of these producers and consumers, and lookups that need the metadata.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use thetis_types::Currency;
 use tokio::sync::watch;
 
 use super::input::LIGHT_BYTES_MAX;
@@ -12,11 +13,17 @@ use super::prefetch::{Awaited, consumer_of, refuse};
 use super::{Session, SessionError};
 use crate::error::Refused;
 use crate::policies::Kind;
-use crate::runtime;
 use crate::wire::{Command, Frame};
+use crate::{lookup, runtime};
 
-/// After a command that took so long, the others wait for another read.
-const SLOW: Duration = Duration::from_secs(1);
+/// When the commands that have waited have taken so long, the rest wait for another read.
+const TURN_MAX: Duration = Duration::from_millis(200);
+
+/// The pause after a read that has failed.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// How long a lookup waits for the metadata. By then its client has given up, so it gets no response.
+const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// A producer or consumer, by the client's number.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -25,11 +32,17 @@ enum Endpoint {
     Consumer(u64),
 }
 
+struct Waiting {
+    frame: Frame,
+    bytes: usize,
+    /// By the monotonic clock.
+    since: Option<Duration>,
+}
+
 /// The commands of one connection that wait for the metadata. A read is under way while there are any.
 #[derive(Default)]
 pub(super) struct Openings {
-    /// In their order, with their bytes.
-    frames: Vec<(Frame, usize)>,
+    commands: Vec<Waiting>,
     endpoints: BTreeSet<Endpoint>,
     pub(super) bytes: usize,
 }
@@ -37,24 +50,27 @@ pub(super) struct Openings {
 impl Openings {
     /// Keeps a command of `bytes` if it has to wait, and otherwise returns it.
     pub(super) fn keep(session: &mut Session, frame: Frame, bytes: usize) -> Option<Frame> {
+        Openings::keep_waiting(session, Waiting { frame, bytes, since: None })
+    }
+
+    fn keep_waiting(session: &mut Session, mut waiting: Waiting) -> Option<Frame> {
+        let frame = &waiting.frame;
         // A heavy command is charged to the node's memory only until its turn ends.
-        let needs_metadata = opens(&frame) && bytes <= LIGHT_BYTES_MAX && session.caller.is_some();
-        if !needs_metadata && session.openings.frames.is_empty() {
-            return Some(frame);
-        }
+        let needs_metadata = (opens(frame) || is_held_lookup(session, frame))
+            && waiting.bytes <= LIGHT_BYTES_MAX
+            && session.caller.is_some();
         let endpoint = frame.command.as_ref().and_then(endpoint_of);
-        let waits = |it: &Endpoint| needs_metadata || session.openings.endpoints.contains(it);
-        let Some(endpoint) = endpoint.filter(waits) else { return Some(frame) };
-        if session.openings.frames.is_empty() {
-            let (front, ended) = (session.front.clone(), session.waiting.ended.clone());
-            runtime::spawn_blocking(move || {
-                let outcome = front.policies.get(Kind::Namespace, "").map(drop);
-                let _ = ended.send((Awaited::Metadata, outcome));
-            });
+        let is_behind = endpoint.as_ref().is_some_and(|it| session.openings.endpoints.contains(it));
+        if !needs_metadata && !is_behind {
+            return Some(waiting.frame);
         }
-        session.openings.endpoints.insert(endpoint);
-        session.openings.frames.push((frame, bytes));
-        session.openings.bytes += bytes;
+        if session.openings.commands.is_empty() {
+            begin_read(session);
+        }
+        waiting.since.get_or_insert(session.now());
+        session.openings.endpoints.extend(endpoint);
+        session.openings.bytes += waiting.bytes;
+        session.openings.commands.push(waiting);
         None
     }
 
@@ -64,25 +80,55 @@ impl Openings {
         outcome: Result<(), Refused>,
         stop: &mut watch::Receiver<bool>,
     ) -> Result<bool, SessionError> {
-        let mut is_slow = false;
-        for (frame, bytes) in std::mem::take(&mut session.openings).frames {
+        let began = session.now();
+        for waiting in std::mem::take(&mut session.openings).commands {
             tokio::task::coop::consume_budget().await;
-            let frame = match &outcome {
-                Err(refused) if opens(&frame) => {
-                    frame.command.iter().for_each(|it| refuse(session, it, refused.clone()));
+            let (now, bytes) = (session.now(), waiting.bytes);
+            let is_outdated = waiting.since.is_some_and(|it| now >= it + LOOKUP_WAIT_MAX);
+            let frame = match (&outcome, &waiting.frame.command) {
+                (Err(refused), Some(command)) if opens(&waiting.frame) => {
+                    refuse(session, command, refused.clone());
                     None
                 }
-                _ if is_slow => Openings::keep(session, frame, bytes),
-                _ => Some(frame),
+                (Err(_), _) if is_outdated && is_held_lookup(session, &waiting.frame) => None,
+                (Ok(()), _) if now < began + TURN_MAX => Some(waiting.frame),
+                _ => Openings::keep_waiting(session, waiting),
             };
-            let (Some(frame), began) = (frame, session.now()) else { continue };
-            if !session.take_opened(frame, bytes, stop).await? {
+            if let Some(frame) = frame
+                && !session.take_opened(frame, bytes, stop).await?
+            {
                 return Ok(false);
             }
-            is_slow |= session.now().saturating_sub(began) >= SLOW;
         }
         Ok(true)
     }
+}
+
+fn begin_read(session: &Session) {
+    let (front, ended) = (session.front.clone(), session.waiting.ended.clone());
+    runtime::spawn(async move {
+        let read = runtime::spawn_blocking(move || front.policies.get(Kind::Namespace, ""));
+        let outcome = read.join().await.transpose().map(drop);
+        if outcome.is_err() {
+            runtime::sleep(RETRY_DELAY).await;
+        }
+        let _ = ended.send((Awaited::Metadata, outcome));
+    });
+}
+
+/// Clients close the connection when a lookup fails, and its producers and consumers could not come back without the metadata.
+/// So a lookup waits beside those, unless another node would serve them better.
+fn is_held_lookup(session: &Session, frame: &Frame) -> bool {
+    let topic = match &frame.command {
+        Some(Command::LookupTopic(it)) => &it.topic,
+        Some(Command::PartitionMetadata(it)) => &it.topic,
+        _ => return false,
+    };
+    let front = &session.front;
+    !(session.producers.is_empty() && session.consumers.is_empty())
+        && lookup::needs_metadata(front, topic)
+        && !front.catalog.leadership.is_cut_off()
+        && !matches!(front.settings.access.currency(), Currency::CutOff | Currency::Behind)
 }
 
 fn opens(frame: &Frame) -> bool {

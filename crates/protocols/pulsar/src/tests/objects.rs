@@ -137,17 +137,23 @@ async fn a_message_is_delivered_once_it_is_uploaded() {
     assert!(matches!(consumer.receive().await, Command::Message(_)));
 }
 
-/// Metadata whose backup can be behind, and whose reads of one key can hang.
+/// Metadata whose backup can be behind, and whose reads of one key can hang or fail.
 struct Troubled {
     meta: Arc<dyn MetaStore>,
     is_behind: AtomicBool,
     hangs: AtomicBool,
+    fails: AtomicBool,
 }
 
 impl Troubled {
     fn new(is_behind: bool) -> Arc<Troubled> {
         let meta = nodes::environment().meta;
-        Arc::new(Troubled { meta, is_behind: is_behind.into(), hangs: false.into() })
+        Arc::new(Troubled {
+            meta,
+            is_behind: is_behind.into(),
+            hangs: false.into(),
+            fails: false.into(),
+        })
     }
 }
 
@@ -162,6 +168,10 @@ impl MetaStore for Troubled {
 
     fn get(&self, key: &Key) -> Result<Option<Versioned>, MetaError> {
         thetis_types::testing::eventually("reads go on", || !self.hangs.load(Ordering::SeqCst));
+        if self.fails.load(Ordering::SeqCst) {
+            let cause = Arc::new(std::io::Error::other("it is away"));
+            return Err(thetis_meta::Refusal::Unavailable { cause }.into());
+        }
         self.meta.get(key)
     }
 
@@ -229,4 +239,17 @@ async fn new_producers_and_consumers_wait_for_the_metadata_alone() {
     for _ in ["close", "subscribe"] {
         assert!(matches!(client.receive().await, Command::Success(_)));
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lookup_beside_a_producer_outlasts_an_outage_of_the_metadata() {
+    let meta = Troubled::new(false);
+    let (cluster, _) = start_on(meta.clone(), "WAL_ONLY").await;
+    let mut client = cluster.producer(0).await;
+    meta.fails.store(true, Ordering::SeqCst);
+    client.socket.write_all(&look_up("persistent://shop/eu/t").frame(0)).await.unwrap();
+    let refused = client.ask(subscribe("t")).await;
+    assert!(matches!(refused, Command::Error(_)), "{refused:?}");
+    meta.fails.store(false, Ordering::SeqCst);
+    assert_eq!(error_of(&client.response().await), Some(ServerError::TopicNotFound));
 }
