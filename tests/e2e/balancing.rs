@@ -125,7 +125,13 @@ fn replace(nodes: &mut Cluster, index: usize) {
             list(&seen["nodes"]).len() == nodes.len() && newest(seen) == Some(number)
         })
     });
-    await_whole(nodes);
+}
+
+fn delete(nodes: &Cluster, topic: &str) {
+    eventually("the topic is deleted", || {
+        let words = ["delete", topic, "--if-exists", "--server", nodes[0].bootstrap()];
+        run("topic").args(words).output().unwrap().status.success()
+    });
 }
 
 /// Waits until no node has the directory of a shard that is gone.
@@ -212,10 +218,7 @@ fn records_in_a_bucket_stay_there_when_their_node_is_removed() {
     nodes.iter_mut().for_each(|node| node.restart(Stop::Kill));
     written.iter().for_each(|it| it.check(&nodes[0]));
 
-    eventually("the topic is deleted", || {
-        let words = ["delete", &written[0].topic, "--if-exists", "--server", nodes[0].bootstrap()];
-        run("topic").args(words).output().unwrap().status.success()
-    });
+    delete(&nodes, &written[0].topic);
     await_whole(&nodes);
 }
 
@@ -273,9 +276,12 @@ fn commands_move_partitions_and_a_replaced_node_leaves_no_objects() {
     let logs = home.path().join("shard-1/log");
     assert!(!files(&logs).is_empty());
     replace(&mut nodes, 1);
+    writer.finish().check(&nodes[1]);
+    // Its shard stays for as long as the topic has records there.
+    delete(&nodes, &topic);
+    await_whole(&nodes);
     await_directories(&nodes);
     eventually("its objects are deleted", || files(&logs).is_empty());
-    writer.finish().check(&nodes[1]);
 }
 
 #[test]
@@ -319,6 +325,7 @@ fn replacements_leave_nothing_behind() {
     let new = costs(&nodes);
     for index in (0..3).cycle().take(20) {
         replace(&mut nodes, index);
+        await_whole(&nodes);
     }
     await_directories(&nodes);
     let replaced = costs(&nodes);
