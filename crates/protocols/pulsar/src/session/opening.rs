@@ -1,6 +1,6 @@
 //! Keeps a connection going while the metadata does not respond. A new producer or consumer reads it several times, and the
 //! connection would stand still for each read. So such commands wait here until one read on another thread has ended, and so do
-//! the later commands of these producers and consumers, and lookups that need the metadata.
+//! the later commands of these producers and consumers, and other commands that need the metadata.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,8 +22,8 @@ const TURN_MAX: Duration = Duration::from_millis(200);
 /// The pause after a read that has failed.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// How long a lookup waits for the metadata. By then its client has given up, so it gets no response.
-const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(60);
+/// How long a command waits for the metadata. By then its client has given up, so it gets no response.
+const HOLD_MAX: Duration = Duration::from_secs(60);
 
 /// A producer or consumer, by the client's number.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -56,7 +56,7 @@ impl Openings {
     fn keep_waiting(session: &mut Session, mut waiting: Waiting) -> Option<Frame> {
         let frame = &waiting.frame;
         // A heavy command is charged to the node's memory only until its turn ends.
-        let needs_metadata = (opens(frame) || is_held_lookup(session, frame))
+        let needs_metadata = (opens(frame) || is_held(session, frame))
             && waiting.bytes <= LIGHT_BYTES_MAX
             && session.caller.is_some();
         let endpoint = frame.command.as_ref().and_then(endpoint_of);
@@ -84,13 +84,13 @@ impl Openings {
         for waiting in std::mem::take(&mut session.openings).commands {
             tokio::task::coop::consume_budget().await;
             let (now, bytes) = (session.now(), waiting.bytes);
-            let is_outdated = waiting.since.is_some_and(|it| now >= it + LOOKUP_WAIT_MAX);
+            let is_outdated = waiting.since.is_some_and(|it| now >= it + HOLD_MAX);
             let frame = match (&outcome, &waiting.frame.command) {
                 (Err(refused), Some(command)) if opens(&waiting.frame) => {
                     refuse(session, command, refused.clone());
                     None
                 }
-                (Err(_), _) if is_outdated && is_held_lookup(session, &waiting.frame) => None,
+                (Err(_), _) if is_outdated && is_held(session, &waiting.frame) => None,
                 (Ok(()), _) if now < began + TURN_MAX => Some(waiting.frame),
                 _ => Openings::keep_waiting(session, waiting),
             };
@@ -116,19 +116,25 @@ fn begin_read(session: &Session) {
     });
 }
 
-/// Clients close the connection when a lookup fails, and its producers and consumers could not come back without the metadata.
-/// So a lookup waits beside those, unless another node would serve them better.
-fn is_held_lookup(session: &Session, frame: &Frame) -> bool {
-    let topic = match &frame.command {
-        Some(Command::LookupTopic(it)) => &it.topic,
-        Some(Command::PartitionMetadata(it)) => &it.topic,
-        _ => return false,
-    };
+/// Whether a command waits until the metadata is back, for the sake of the connection's producers and consumers. Clients close
+/// the connection when a lookup fails, and those could not come back. It does not wait if another node would serve them better.
+fn is_held(session: &Session, frame: &Frame) -> bool {
     let front = &session.front;
-    !(session.producers.is_empty() && session.consumers.is_empty())
-        && lookup::needs_metadata(front, topic)
+    let currency = || front.settings.access.currency();
+    let needs_metadata = match &frame.command {
+        Some(Command::LookupTopic(it)) => lookup::needs_metadata(front, &it.topic),
+        Some(Command::PartitionMetadata(it)) => lookup::needs_metadata(front, &it.topic),
+        Some(Command::Seek(_) | Command::Unsubscribe(_) | Command::NewTransaction(_)) => true,
+        // These are too frequent for a read of their own.
+        Some(
+            Command::AddPartitions(_) | Command::AddSubscriptions(_) | Command::EndTransaction(_),
+        ) => currency() == Currency::Unsure,
+        _ => false,
+    };
+    needs_metadata
+        && !(session.producers.is_empty() && session.consumers.is_empty())
         && !front.catalog.leadership.is_cut_off()
-        && !matches!(front.settings.access.currency(), Currency::CutOff | Currency::Behind)
+        && !matches!(currency(), Currency::CutOff | Currency::Behind)
 }
 
 fn opens(frame: &Frame) -> bool {

@@ -228,13 +228,15 @@ async fn new_producers_and_consumers_wait_for_the_metadata_alone() {
     meta.hangs.store(true, Ordering::SeqCst);
     let second = wire::Producer { producer_id: 1, ..producer("second") };
     let close = Command::CloseProducer(wire::Close { id: 1, ..Default::default() });
-    for command in [Command::Producer(Box::new(second)), close, subscribe("t")] {
+    let begin = Command::NewTransaction(Default::default());
+    for command in [begin, Command::Producer(Box::new(second)), close, subscribe("t")] {
         client.socket.write_all(&command.frame(0)).await.unwrap();
     }
     assert_unanswered(&mut client).await;
     client.send(0).await;
     assert!(matches!(client.receive().await, Command::SendReceipt(_)));
     meta.hangs.store(false, Ordering::SeqCst);
+    assert!(matches!(client.receive().await, Command::NewTransactionResponse(_)));
     assert!(matches!(client.receive().await, Command::ProducerSuccess(_)));
     for _ in ["close", "subscribe"] {
         assert!(matches!(client.receive().await, Command::Success(_)));
