@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::bookie::{Bookie, Dialer, SLOW_ADD};
-use super::condition::{SILENCE_MAX, Standing};
+use super::condition::Standing;
 use super::placement::Racks;
 use super::url::host_and_port;
 use super::{Error, Ledger, Purpose, racks, wire};
@@ -19,6 +19,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const CALM_LOOKS: u32 = 8;
 /// The racks are read again after so many looks, which is a multiple of that.
 const RACK_LOOKS: u32 = 40;
+/// A node that has heard too few bookies for this long, or no list for twice as long, is cut off.
+const SILENCE_MAX: Duration = Duration::from_secs(6);
 /// The connection to a bookie that is not registered is given up when it has been unused for this long.
 const UNUSED_MAX: Duration = Duration::from_secs(120);
 

@@ -11,10 +11,10 @@ const DOUBLINGS_MAX: u32 = 4;
 /// How long the time of a read counts. After that, a slow bookie gets another try.
 const READ_TIME_LASTS: Duration = Duration::from_secs(10);
 
-/// A bookie that has not responded for this long is silent.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(6);
-/// How long it must then respond to count as back. A shard stands still while it is opened with bookies that hang again.
+/// How long a bookie must respond to count as back. A shard stands still while it is opened with bookies that hang again.
 const STEADY_MIN: Duration = Duration::from_secs(3);
+/// It is probed each second, so a longer gap between its responses begins that time again.
+const GAP_MAX: Duration = Duration::from_secs(2);
 
 /// Whether a bookie should get entries. The best comes first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -80,7 +80,7 @@ impl BookieCondition {
     }
 
     pub(super) fn note_response(&mut self, now: Duration) {
-        if self.failure.take().is_some() || !self.has_responded_within(SILENCE_MAX, now) {
+        if self.failure.take().is_some() || !self.has_responded_within(GAP_MAX, now) {
             self.back_at = now;
         }
         self.responded_at = Some(now);
@@ -89,7 +89,7 @@ impl BookieCondition {
     /// Whether it responds, and has done so for some seconds.
     pub(super) fn is_steady(&self, now: Duration) -> bool {
         self.failure.is_none()
-            && self.has_responded_within(SILENCE_MAX, now)
+            && self.has_responded_within(GAP_MAX, now)
             && self.responded_at >= Some(self.back_at + STEADY_MIN)
     }
 }
@@ -101,12 +101,12 @@ mod tests {
     #[test]
     fn a_bookie_that_responds_for_a_moment_is_not_back() {
         let (mut condition, at) = (BookieCondition::default(), Duration::from_secs);
-        for (second, is_steady) in [(10, false), (11, false), (20, false), (22, false), (23, true)]
+        for (second, is_steady) in [(10, false), (11, false), (14, false), (16, false), (17, true)]
         {
             condition.note_response(at(second));
-            assert_eq!(condition.is_steady(at(second + 5)), is_steady, "at {second} s");
+            assert_eq!(condition.is_steady(at(second + 1)), is_steady, "at {second} s");
         }
-        assert!(!condition.is_steady(at(30)));
+        assert!(!condition.is_steady(at(20)));
     }
 
     /// Each try costs the journal two more ledgers.
