@@ -9,7 +9,7 @@ use thetis_catalog::{
     CatalogError, Deletion, Format, HookError, KeptTopic, Location, Node, RetentionPolicies, Topic,
     TopicHooks, TopicRecord, TopicSpec, split_partition_name,
 };
-use thetis_meta::{MetaError, keys_under, keyspace};
+use thetis_meta::{Key, MetaError, keys_under, keyspace};
 use thetis_schema::topic::Schemas;
 use thetis_stream::Stream;
 use thetis_types::{map_of, planted};
@@ -61,14 +61,14 @@ impl TopicHooks for Front {
         Ok(())
     }
 
-    fn revoked_with(&self, topic: &Topic) -> Result<Vec<String>, HookError> {
+    fn revoked_with(&self, topic: &Topic) -> Result<Vec<(String, Key)>, HookError> {
         let Some(name) = TopicName::of_stored(&topic.name) else { return Ok(Vec::new()) };
         let own = self.policies.get(Kind::Topic, &name.to_string())?;
         let Some(scope) = own_permissions(self, topic.format, &name, own.as_ref()) else {
             return Ok(Vec::new());
         };
-        let named = |change| match change {
-            Change::RemoveRule(rule) => Some(rule.to_string()),
+        let named = |change: Change| match &change {
+            Change::RemoveRule(rule) => Some((rule.to_string(), change.into_write().key)),
             _ => None,
         };
         Ok(revocation(&scope, self.permissions.grants(&scope)?)?

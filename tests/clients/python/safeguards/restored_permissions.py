@@ -19,6 +19,16 @@ def run(sites):
     acls = west.thetis("acl", "list", "--topic", "wage")
     assert "User:hr" in acls and "User:eve" not in acls
 
+    # But a Kafka topic keeps the ACLs that have outlived it.
+    west.thetis("topic", "create", "tips")
+    west.thetis("acl", "add", "--user", "hr", "--topic", "tips", "--operation", "read")
+    west.thetis("topic", "delete", "tips")
+    pulsar_admin(west, "PUT", "persistent/public/default/tips")
+    pulsar_admin(west, "POST", "persistent/public/default/tips/permissions/eve", ["consume"])
+    west.thetis("topic", "restore", "tips", "--replace")
+    acls = west.thetis("acl", "list", "--topic", "tips")
+    assert "User:hr" in acls and "User:eve" not in acls
+
     pulsar_admin(west, "PUT", "persistent/public/default/bonus")
     pulsar_admin(west, "POST", "persistent/public/default/bonus/permissions/hr", ["consume"])
     west.thetis("topic", "delete", "bonus")
