@@ -12,9 +12,10 @@ use super::input::LIGHT_BYTES_MAX;
 use super::prefetch::{Awaited, consumer_of, refuse};
 use super::{Session, SessionError};
 use crate::error::Refused;
+use crate::lookup;
 use crate::policies::Kind;
+use crate::runtime;
 use crate::wire::{Command, Frame};
-use crate::{lookup, runtime};
 
 /// When the commands that have waited have taken so long, the rest wait for another read.
 const TURN_MAX: Duration = Duration::from_millis(200);
