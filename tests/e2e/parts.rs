@@ -133,19 +133,22 @@ impl<S: Subject> Witness<S> {
         }
     }
 
+    /// The offsets of the acknowledged records that are not served.
+    fn lacks(&self, topic: &str) -> Vec<u64> {
+        let served = self.subject.read(topic);
+        let own = self.acknowledged.iter().filter(|((its, _), _)| *its == topic);
+        let lacks = Vec::from_iter(
+            own.filter(|((_, at), value)| served.get(at) != Some(value)).map(|it| it.0.1),
+        );
+        assert!(served.values().all(|it| it.starts_with(self.name)), "foreign records: {served:?}");
+        lacks
+    }
+
     /// Waits until all acknowledged records are served, or the store names the `wrong` part.
     fn check(&mut self, wrong: Option<Part>) {
         for topic in self.subject.topics() {
             eventually(&format!("{topic} has its records, or the store names {wrong:?}"), || {
-                let served = self.subject.read(topic);
-                let own = self.acknowledged.iter().filter(|((its, _), _)| *its == topic);
-                let lacks = Vec::from_iter(
-                    own.filter(|((_, at), value)| served.get(at) != Some(value)).map(|it| it.0.1),
-                );
-                assert!(
-                    served.values().all(|it| it.starts_with(self.name)),
-                    "foreign records: {served:?}"
-                );
+                let lacks = self.lacks(topic);
                 if lacks.is_empty() {
                     Ok(())
                 } else {
@@ -240,7 +243,14 @@ fn play<S: Subject>(new: &impl Fn() -> S, cell @ (part, mishap, time): Cell) {
     own.check(Some(part));
     own.write(Some(part));
     own.subject.reclaim(false);
-    let has_recovered = own.names(Some(part)).is_err();
+    // For its first seconds, a shard that no node can open is not named all the time.
+    let has_recovered =
+        eventually("the store serves all, or names the part", || match own.names(Some(part)) {
+            Ok(()) => Some(false),
+            Err(_) => {
+                own.subject.topics().iter().all(|it| own.lacks(it).is_empty()).then_some(true)
+            }
+        });
     own.subject.stop(false);
     if !has_recovered || other.is_some() {
         own.subject.with_files(part, |files| {

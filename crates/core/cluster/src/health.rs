@@ -27,7 +27,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// How long a leader may take to open its shard before that is a fault.
 const OPENING_MAX: Duration = Duration::from_secs(10);
 
-/// The shards that this node leads but does not serve. Other nodes cannot know of these.
+/// The shards that this node leads but does not serve, or has led and nobody serves. Other nodes cannot know of these.
 #[derive(Default)]
 pub(crate) struct ShardOpenings {
     /// By the monotonic clock.
@@ -296,7 +296,7 @@ impl ClusterHealth {
             return None;
         }
         let what = format!(
-            "{shard} is not open: its leader, node {}, first tried to open it {} s ago; check that node's log, its disk \
+            "{shard} is not open: node {} first tried to open it {} s ago; check that node's log, its disk \
              and its connection to the metadata",
             self.local.me,
             age.as_secs()
@@ -345,7 +345,7 @@ impl ClusterHealth {
                      permanently lost, `thetis cluster elect` shows what would be lost without them",
                     state.replica_nodes(shard)
                 ));
-            } else if leader == Some(self.local.me) {
+            } else {
                 health.unserved.extend(self.opening_fault(shard));
             }
             // Its followers count as unavailable until it has reached them.
