@@ -12,10 +12,10 @@ from pathlib import Path
 from statistics import mean, median
 
 GROWTH_MAX = 1.1
-# The shard of a replaced node leaves one key or file of each of these kinds.
+# A replaced node and its shard leave one key or file of each of these kinds.
 OF_A_RETIRED_SHARD = re.compile(
     r"cluster/(term|shard|heir)/\*|shard/\*/(store/.*|object-log/(store|run/\*)|kafka/leader-epochs)"
-    r"|\*(/store.tht|/~unfinished)?"
+    r"|checksums/\*|\*(/store.tht|/~unfinished|/owner|/owner/\*.tht)?"
 )
 KEY_BYTES_MAX = 600
 # A shard lists its last 1 000 terms, and a year does not fill that list.
@@ -36,7 +36,7 @@ def files(root):
     for folder, folders, names in os.walk(root):
         for path in (Path(folder, it) for it in folders + names):
             place = path.relative_to(root)
-            kind = re.sub(r"[^/.]*\d[^/]*?(?=/|\.[a-z]+$|$)", "*", str(place))
+            kind = re.sub(r"(?:[^/.]*\d[^/]*?|[a-f]{16})(?=/|\.[a-z]+$|$)", "*", str(place))
             with contextlib.suppress(FileNotFoundError):
                 if path.name in names:
                     sizes[kind] += math.ceil(path.stat().st_size / 1024)
@@ -119,7 +119,8 @@ class Sizes:
             totals = [average(sum(it.values()) for it in samples) for samples in quarters]
             # Other programs can double the CPU time of a start, but never lower it.
             last = min(it[""] for it in quarters[3]) if "CPU" in name else totals[3]
-            row(name, totals, has_grown := last > GROWTH_MAX * totals[1])
+            # A size can fall for a quarter, as when clients happen to use other nodes.
+            row(name, totals, has_grown := last > GROWTH_MAX * max(totals[:2]))
             grown += [name] * has_grown
             for part in sorted({part for samples in quarters for it in samples for part in it if part}):
                 values = [[it.get(part, 0) for it in samples] for samples in quarters]
