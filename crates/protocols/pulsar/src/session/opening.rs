@@ -125,10 +125,14 @@ fn is_held(session: &Session, frame: &Frame) -> bool {
     let needs_metadata = match &frame.command {
         Some(Command::LookupTopic(it)) => lookup::needs_metadata(front, &it.topic),
         Some(Command::PartitionMetadata(it)) => lookup::needs_metadata(front, &it.topic),
-        Some(Command::Seek(_) | Command::Unsubscribe(_) | Command::NewTransaction(_)) => true,
-        // These are too frequent for a read of their own.
+        Some(Command::NewTransaction(_)) => true,
+        // These are too frequent for a read of their own, or may work without one.
         Some(
-            Command::AddPartitions(_) | Command::AddSubscriptions(_) | Command::EndTransaction(_),
+            Command::AddPartitions(_)
+            | Command::AddSubscriptions(_)
+            | Command::EndTransaction(_)
+            | Command::Seek(_)
+            | Command::Unsubscribe(_),
         ) => currency() == Currency::Unsure,
         _ => false,
     };
