@@ -68,7 +68,11 @@ def quorum(node):
 
 def await_lag(asked, behind=None):
     def lagging():
-        state = quorum(asked)
+        try:
+            state = quorum(asked)
+        except ConnectionError:
+            # A node that was paused closes connections until it has rejoined.
+            return None
         return {it.replica_id: it.log_end_offset < state.high_watermark for it in state.current_voters}
 
     eventually(f"node {asked} knows which voters lag", lagging, {it: it == behind for it in NODES})
