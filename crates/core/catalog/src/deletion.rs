@@ -69,6 +69,8 @@ pub struct Deletion {
     streams: BTreeSet<StreamId>,
     /// Those that can be restored.
     kept: BTreeMap<TopicId, Arc<KeptTopic>>,
+    /// Other kept topics of the same names.
+    namesakes: Vec<Arc<KeptTopic>>,
 }
 
 impl Deletion {
@@ -78,6 +80,8 @@ impl Deletion {
         let kept = map_of(
             records.clone().filter_map(|it| Some((it.id, registry.kept_topic(&it.name, it.id)?))),
         );
+        let namesakes = records.clone().flat_map(|it| registry.kept_as(&it.name));
+        let namesakes = namesakes.filter(|it| !kept.contains_key(&it.topic.id)).collect();
         let streams = records.filter(|it| !kept.contains_key(&it.id)).flat_map(|it| &it.partitions);
         Deletion {
             meta: registry.environment().meta.clone(),
@@ -85,6 +89,7 @@ impl Deletion {
             streams: set_of(streams.copied().map(StreamId)),
             topics,
             kept,
+            namesakes,
         }
     }
 
@@ -140,6 +145,21 @@ impl Deletion {
             existing.extend(page.items.into_iter().map(|it| it.key).filter(|it| keys.contains(it)));
         }
         Ok(existing)
+    }
+
+    /// The ACLs of `name` that must stay, as text: they belong to an earlier topic that is being restored in this one's place.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn acls_of_restored(&self, name: &str) -> Result<BTreeSet<String>, CatalogError> {
+        let mut acls = BTreeSet::new();
+        for kept in self.namesakes.iter().filter(|it| it.topic.name == name) {
+            let record = DELETIONS.get(&*self.meta, &kept.deletion_key())?;
+            if record.is_some_and(|it| it.after == Some(After::Restore)) {
+                acls.extend(kept.outliving_acls(&*self.meta)?);
+            }
+        }
+        Ok(acls)
     }
 
     /// Deletes `keys`, which belong to one of [`Deletion::names`], unless another node has finished the deletion meanwhile: the

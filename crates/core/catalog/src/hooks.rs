@@ -37,11 +37,11 @@ pub trait TopicHooks: Send + Sync {
     /// Something may be left. The names cannot be used until a later call succeeds.
     fn deleted(&self, deletion: &Deletion) -> Result<(), HookError>;
 
-    /// The ACLs that [`TopicHooks::deleted`] would remove with `topic`: as a restore names them, and their keys.
+    /// The ACLs that [`TopicHooks::deleted`] would remove with `topic`, as text.
     ///
     /// # Errors
     /// They cannot be read.
-    fn revoked_with(&self, _topic: &Topic) -> Result<Vec<(String, thetis_meta::Key)>, HookError> {
+    fn revoked_with(&self, _topic: &Topic) -> Result<Vec<String>, HookError> {
         Ok(Vec::new())
     }
 

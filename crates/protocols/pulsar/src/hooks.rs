@@ -9,7 +9,7 @@ use thetis_catalog::{
     CatalogError, Deletion, Format, HookError, KeptTopic, Location, Node, RetentionPolicies, Topic,
     TopicHooks, TopicRecord, TopicSpec, split_partition_name,
 };
-use thetis_meta::{Key, MetaError, keys_under, keyspace};
+use thetis_meta::{MetaError, keys_under, keyspace};
 use thetis_schema::topic::Schemas;
 use thetis_stream::Stream;
 use thetis_types::{map_of, planted};
@@ -61,20 +61,14 @@ impl TopicHooks for Front {
         Ok(())
     }
 
-    fn revoked_with(&self, topic: &Topic) -> Result<Vec<(String, Key)>, HookError> {
+    fn revoked_with(&self, topic: &Topic) -> Result<Vec<String>, HookError> {
         let Some(name) = TopicName::of_stored(&topic.name) else { return Ok(Vec::new()) };
         let own = self.policies.get(Kind::Topic, &name.to_string())?;
         let Some(scope) = own_permissions(self, topic.format, &name, own.as_ref()) else {
             return Ok(Vec::new());
         };
-        let named = |change: Change| match &change {
-            Change::RemoveRule(rule) => Some((rule.to_string(), change.into_write().key)),
-            _ => None,
-        };
-        Ok(revocation(&scope, self.permissions.grants(&scope)?)?
-            .into_iter()
-            .filter_map(named)
-            .collect())
+        let changes = revocation(&scope, self.permissions.grants(&scope)?)?;
+        Ok(changes.iter().filter_map(removed_acl).collect())
     }
 
     /// Without its namespace, the topic would lack that namespace's retention.
@@ -165,6 +159,13 @@ fn revocation(scope: &Scope, grants: Grants) -> Result<Vec<Change>, Refused> {
     scope.changes(&map_of(grants.into_keys().map(|role| (role, Vec::new()))))
 }
 
+fn removed_acl(change: &Change) -> Option<String> {
+    match change {
+        Change::RemoveRule(rule) => Some(rule.to_string()),
+        _ => None,
+    }
+}
+
 /// Removes what is kept under the name of a deleted topic: its permissions, then the policies that say that it has some.
 pub(crate) fn forget_name(
     front: &Front,
@@ -180,7 +181,10 @@ pub(crate) fn forget_name(
         if front.catalog.get(&rescued).is_some() {
             front.permissions.keep_closed(rescued, &grants)?;
         }
-        keys.extend(revocation(&scope, grants)?.into_iter().map(|change| change.into_write().key));
+        let staying = deletion.acls_of_restored(&topic.name)?;
+        let mut changes = revocation(&scope, grants)?;
+        changes.retain(|change| removed_acl(change).is_none_or(|acl| !staying.contains(&acl)));
+        keys.extend(changes.into_iter().map(|change| change.into_write().key));
     }
     let revoked = Scope::topic(&name).ok().filter(|_| !keys.is_empty());
     for partition in front.policies.partitions_with_policies(&name)? {

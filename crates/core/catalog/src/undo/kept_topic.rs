@@ -3,16 +3,16 @@
 //! It is written before its topic is deleted, and only a purge removes it, not a restore. So a node that finds a topic deleted,
 //! and then finds no such record, knows that its streams are gone for good.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use thetis_meta::{
-    Guard, Key, MetaError, MetaStore, PAGE_ITEMS_MAX, Table, Version, Versioned, Write, keyspace,
-    write_all,
+    Guard, Key, MetaError, MetaStore, PAGE_ITEMS_MAX, Table, Version, Versioned, Write, keys_under,
+    keyspace, write_all,
 };
 
 use crate::deletion::DELETIONS;
-use crate::{CatalogError, TopicId, TopicRecord};
+use crate::{CatalogError, Format, TopicId, TopicRecord};
 
 pub(crate) const KEPT: Table<KeptTopic, CatalogError> = Table::json(&keyspace::KEPT_TOPICS);
 
@@ -88,6 +88,20 @@ impl KeptTopic {
             write_all(meta, deletes)?;
         }
         Ok(())
+    }
+
+    /// The ACLs that its deletion has left on the name, as text. Blocks.
+    pub(crate) fn outliving_acls(
+        &self,
+        meta: &dyn MetaStore,
+    ) -> Result<BTreeSet<String>, MetaError> {
+        // Pulsar's permissions do not outlive a topic, so the same one was granted anew, and for a successor.
+        if self.topic.format == Format::Pulsar
+            || !keys_under(meta, self.state_key("keys"))?.is_empty()
+        {
+            return Ok(BTreeSet::new());
+        }
+        Ok(self.acls.keys().cloned().collect())
     }
 
     /// Saves the records of these keys for a restore.

@@ -22,7 +22,7 @@ use crate::record::topic_key;
 use crate::topics::bytes_of;
 use crate::undo::grace::{DeleteMode, OPEN_TO_ALL};
 use crate::undo::kept_topic::states_key;
-use crate::{CatalogError, Format, KeptTopic, Topic, TopicRecord, TopicSpec, Undo, collision};
+use crate::{CatalogError, KeptTopic, Topic, TopicRecord, TopicSpec, Undo, collision};
 
 /// How often, and with what pause, a step is tried that needs leaders. One may be failing over.
 const TRIES_MAX: u32 = 100;
@@ -39,14 +39,6 @@ pub struct Restoring {
     pub replaces: bool,
     /// Goes on although the name's ACLs allow more than at the deletion.
     pub accepts_acls: bool,
-}
-
-/// An ACL that the deletion of a successor removes.
-struct LeavingAcl {
-    text: String,
-    key: Key,
-    /// It has outlived the deleted topic, which gets it back.
-    is_inherited: bool,
 }
 
 impl KeptTopic {
@@ -103,17 +95,14 @@ impl Undo {
     }
 
     /// The ACLs that go with the topic that has taken the name.
-    fn acls_of_successor(&self, kept: &KeptTopic) -> Result<Vec<LeavingAcl>, CatalogError> {
+    fn acls_of_successor(&self, kept: &KeptTopic) -> Result<Vec<String>, CatalogError> {
         let Some(successor) = self.registry.get(&kept.topic.name) else { return Ok(Vec::new()) };
-        // Pulsar's permissions do not outlive a topic, so the same one was granted anew, and for the successor.
-        let had_outlived = kept.topic.format != Format::Pulsar && self.saved_keys(kept)?.is_empty();
+        let staying = kept.outliving_acls(&*self.registry.environment().meta)?;
         let mut leaving = Vec::new();
         for hooks in self.hooks.all() {
-            for (text, key) in hooks.revoked_with(&successor).map_err(|why| kept.refusal(why))? {
-                let is_inherited = had_outlived && kept.acls.contains_key(&text);
-                leaving.push(LeavingAcl { text, key, is_inherited });
-            }
+            leaving.extend(hooks.revoked_with(&successor).map_err(|why| kept.refusal(why))?);
         }
+        leaving.retain(|acl| !staying.contains(acl));
         Ok(leaving)
     }
 
@@ -121,8 +110,8 @@ impl Undo {
         let name = &kept.topic.name;
         let mut now = self.grace_periods.acls(name);
         // The permissions of a Pulsar topic go with it, and come back with it.
-        for acl in self.acls_of_successor(kept)?.into_iter().filter(|it| !it.is_inherited) {
-            now.remove(&acl.text);
+        for acl in self.acls_of_successor(kept)? {
+            now.remove(&acl);
         }
         let rules = keyspace::ACL_RULES.key();
         if self.saved_keys(kept)?.iter().any(|(key, _)| key.is_under(&rules)) {
@@ -181,17 +170,13 @@ impl Undo {
     ) -> Result<Arc<Topic>, CatalogError> {
         let (name, meta) = (&kept.topic.name, &*self.registry.environment().meta);
         self.check_restore(kept, how)?;
-        let mut saved = Vec::new();
         if how.replaces && self.registry.get(name).is_some() {
-            for acl in self.acls_of_successor(kept)?.into_iter().filter(|it| it.is_inherited) {
-                saved.extend(meta.get(&acl.key)?.map(|it| (acl.key, it.value)));
-            }
             self.tables.flush(&[name]);
             let kept_for = DeleteMode::KeptFor(kept.until_ms - kept.deleted_ms);
             self.deletions.delete_one(name, kept_for)?;
         }
         self.finish_deletions_as(kept)?;
-        saved.extend(self.saved_keys(kept)?);
+        let saved = self.saved_keys(kept)?;
         let put = |(key, value): &(Key, bytes::Bytes)| {
             Write::put(key.clone(), value.clone()).guarded_by(guard.clone())
         };

@@ -2,7 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use thetis_catalog::{Deletion, HookError, SitePolicies, SiteState as _, TopicHooks};
+use thetis_catalog::{
+    Deletion, Format, HookError, Restoring, SitePolicies, SiteState as _, TopicHooks, TopicSpec,
+};
 use thetis_cursor::Cursor;
 use thetis_meta::{Key, KeyRange, Write};
 use thetis_types::{Offset, OffsetRange};
@@ -299,6 +301,48 @@ async fn a_deletion_does_not_open_a_name_that_an_older_acl_has_closed() {
     front.creator.create(&name("t"), None).unwrap();
     tokio::task::block_in_place(|| front.catalog.delete("t")).unwrap();
     assert_eq!(front.permissions.grants(&scope).unwrap(), grants);
+}
+
+/// Revokes Bob's permissions while a restore replaces the topic that has taken the name.
+struct Revoker(Arc<Front>);
+
+impl TopicHooks for Revoker {
+    fn name(&self) -> &'static str {
+        "revoker"
+    }
+
+    fn deleted(&self, _: &Deletion) -> Result<(), HookError> {
+        let none = [("bob".to_owned(), Vec::new())].into();
+        Ok(self.0.permissions.grant(&Scope::topic(&name("t"))?, &none)?)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_neither_drops_nor_brings_back_an_acl_that_outlived_its_topic() {
+    let cluster = Cluster::new().await;
+    let (front, scope) = (&cluster.fronts[0], Scope::topic(&name("t")).unwrap());
+    let grants = |roles: &[&str]| {
+        Grants::from_iter(roles.iter().map(|it| (it.to_string(), vec!["produce".to_owned()])))
+    };
+    let (catalog, access) = (&front.catalog, front.settings.access.clone());
+    catalog.grace_periods.watch_acls(move |topic| {
+        access.state().rules.named(topic).map(|it| (it.to_string(), true)).collect()
+    });
+    tokio::task::block_in_place(|| {
+        let configs = [("thetis.undo.ms".to_owned(), "60000".to_owned())].into();
+        catalog
+            .create(TopicSpec { name: "t".into(), partitions: 1, format: Format::Kafka, configs })
+            .unwrap();
+        front.permissions.grant(&scope, &grants(&["alice", "bob"])).unwrap();
+        catalog.delete("t").unwrap();
+        let kept = catalog.kept_topics().remove(0);
+        front.creator.create(&name("t"), None).unwrap();
+        front.permissions.grant(&scope, &grants(&["eve"])).unwrap();
+        let revoker = Arc::new(Revoker(front.clone()));
+        catalog.hooks.register(Arc::<Revoker>::downgrade(&revoker));
+        catalog.undo.restore(&kept, Restoring { replaces: true, accepts_acls: false }).unwrap();
+    });
+    assert_eq!(front.permissions.grants(&scope).unwrap(), grants(&["alice"]));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
