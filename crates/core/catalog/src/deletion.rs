@@ -11,6 +11,7 @@ use thetis_meta::{
 use thetis_types::{ColdSort, StreamId, map_of, set_of};
 
 use crate::record::topic_key;
+use crate::undo::saved::Saved;
 use crate::{CatalogError, KeptTopic, Registry, TopicId, TopicRecord};
 
 /// By name and id of their topic.
@@ -106,6 +107,12 @@ impl Deletion {
         self.topics.iter().map(|it| it.record.topic.id).filter(|it| !self.kept.contains_key(it))
     }
 
+    /// Whether this one of [`Deletion::topics`] can be restored.
+    #[must_use]
+    pub fn is_kept(&self, topic: TopicId) -> bool {
+        self.kept.contains_key(&topic)
+    }
+
     /// The streams of their partitions.
     #[must_use]
     pub fn streams(&self) -> &BTreeSet<StreamId> {
@@ -147,11 +154,11 @@ impl Deletion {
         Ok(existing)
     }
 
-    /// The ACLs of `name` that must stay, as text: they belong to an earlier topic that is being restored in this one's place.
+    /// The keys of the ACLs of `name` that must stay: they belong to an earlier topic that is being restored in this one's place.
     ///
     /// # Errors
     /// Metadata failed.
-    pub fn acls_of_restored(&self, name: &str) -> Result<BTreeSet<String>, CatalogError> {
+    pub fn acls_of_restored(&self, name: &str) -> Result<BTreeSet<Key>, CatalogError> {
         let mut acls = BTreeSet::new();
         for kept in self.namesakes.iter().filter(|it| it.topic.name == name) {
             let record = DELETIONS.get(&*self.meta, &kept.deletion_key())?;
@@ -163,11 +170,16 @@ impl Deletion {
     }
 
     /// Deletes `keys`, which belong to one of [`Deletion::names`], unless another node has finished the deletion meanwhile: the
-    /// keys may then be a successor's. A restore puts them back.
+    /// keys may then be a successor's. A restore puts them back, and keeps the ACLs that are `left` from going with a successor.
     ///
     /// # Errors
     /// Metadata failed; some may be deleted.
-    pub fn remove_by_name(&self, name: &str, keys: Vec<Key>) -> Result<(), MetaError> {
+    pub fn remove_by_name(
+        &self,
+        name: &str,
+        keys: Vec<Key>,
+        left: &[Key],
+    ) -> Result<(), MetaError> {
         let later =
             &self.topics[self.topics.partition_point(|it| it.record.topic.name.as_str() < name)..];
         let mut its = later.iter().take_while(|it| it.record.topic.name == name);
@@ -178,7 +190,8 @@ impl Deletion {
         if let Some(kept) =
             self.kept.get(&topic.record.topic.id).filter(|_| topic.record.after.is_none())
         {
-            kept.save_keys(&*self.meta, &keys, &guard)?;
+            kept.save_keys(&*self.meta, Saved::Left, left, &guard)?;
+            kept.save_keys(&*self.meta, Saved::Removed, &keys, &guard)?;
         }
         let delete = |key| Write::delete(key).guarded_by(guard.clone());
         write_all(&*self.meta, keys.into_iter().map(delete).collect())

@@ -11,7 +11,7 @@ use thetis_types::{Entry, set_of};
 
 use crate::{
     CatalogError, Deletion, KeptTopic, RecordSchemas, Registry, RetentionPolicies, SiteState,
-    Topic, ValidationError,
+    Topic, TopicRecord, ValidationError,
 };
 
 /// Why a hook has not done its work.
@@ -37,11 +37,15 @@ pub trait TopicHooks: Send + Sync {
     /// Something may be left. The names cannot be used until a later call succeeds.
     fn deleted(&self, deletion: &Deletion) -> Result<(), HookError>;
 
-    /// The ACLs that [`TopicHooks::deleted`] would remove with `topic`, as text.
+    /// The ACLs that [`TopicHooks::deleted`] would remove with `topic`, as text, if those with the keys `staying` must stay.
     ///
     /// # Errors
     /// They cannot be read.
-    fn revoked_with(&self, _topic: &Topic) -> Result<Vec<String>, HookError> {
+    fn revoked_with(
+        &self,
+        _topic: &TopicRecord,
+        _staying: &BTreeSet<Key>,
+    ) -> Result<Vec<String>, HookError> {
         Ok(Vec::new())
     }
 

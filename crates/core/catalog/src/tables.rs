@@ -4,12 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 
+use serde::{Deserialize, Serialize};
+use thetis_meta::{Table, keyspace};
 use thetis_stream::Stream;
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, StreamId};
 
-use crate::config::TableMode;
-use crate::{Registry, Topic};
+use crate::config::{TABLE, TableMode};
+use crate::{CatalogError, Registry, Topic, TopicRecord};
 
 /// What has the tables of topics commit their last records, on all nodes.
 pub trait TableFlusher: Send + Sync {
@@ -24,6 +26,14 @@ impl Topic {
         self.config().table != TableMode::Off
     }
 }
+
+/// The field of a table's record (docs/formats/tables.md) that names its topic.
+#[derive(Serialize, Deserialize)]
+struct TableOfTopic {
+    topic: String,
+}
+
+const TABLES: Table<TableOfTopic, CatalogError> = Table::json(&keyspace::ICEBERG_TABLES);
 
 component! {
     /// Which records the tables of topics still need.
@@ -40,6 +50,23 @@ impl TableProgress {
     /// Uses `flusher` for as long as it exists. Only the first call counts.
     pub fn set_flusher(&self, flusher: Weak<dyn TableFlusher>) {
         self.flusher.get_or_init(|| flusher);
+    }
+
+    /// Whether a table may outlive `topic`, and have the rights of its name. Blocks.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn may_outlive(&self, topic: &TopicRecord) -> Result<bool, CatalogError> {
+        // Only the built-in catalog has its tables in the metadata.
+        if topic.configs.get(TABLE).is_some_and(|it| it != "off") {
+            return Ok(true);
+        }
+        for row in TABLES.scan(&*self.registry.environment().meta, TABLES.key()) {
+            if row?.record.topic == topic.name {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Call it before these topics are deleted. Afterwards their schemas and transactions are gone.

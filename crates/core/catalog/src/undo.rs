@@ -5,6 +5,7 @@ pub(crate) mod kept_topic;
 mod purge;
 mod records;
 mod restore;
+pub(crate) mod saved;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

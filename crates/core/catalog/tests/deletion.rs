@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use thetis_catalog::{
-    Catalog, CatalogError, Change, Defaults, Deletion, HookError, Node, Topic, TopicHooks,
+    Catalog, CatalogError, Change, Defaults, Deletion, HookError, Node, Restoring, Topic,
+    TopicHooks, TopicSpec,
 };
 use thetis_meta::{Key, KeyRange, MetaStore, Write};
 use thetis_types::sync::Mutex;
 
 use crate::nodes::{self, Nodes};
-use crate::rig::{Rig, spec};
+use crate::rig::{Rig, configs, spec};
 
 /// A protocol that keeps one key by name, and some by stream.
 #[derive(Default)]
@@ -34,7 +35,7 @@ impl TopicHooks for Protocol {
         }
         deletion.remove_by_stream(&Key::of("state").word("stream"))?;
         for name in deletion.names()? {
-            deletion.remove_by_name(name, vec![Key::of("state").text(name)])?;
+            deletion.remove_by_name(name, vec![Key::of("state").text(name)], &[])?;
         }
         Ok(())
     }
@@ -201,4 +202,53 @@ fn protocols_hear_of_new_partitions() {
     catalog.add_partitions("a", 5).unwrap();
     catalog.add_partitions("a", 6).unwrap();
     assert_eq!(*protocol.added.lock(), [2..5, 5..6]);
+}
+
+/// Creates a topic that is kept after its deletion, with this state under its name.
+fn create_restorable(catalog: &Catalog, state: &'static str) -> Key {
+    let configs = configs(&[("thetis.undo.ms", "600000")]);
+    catalog.create(TopicSpec { configs, ..spec("orders", 1) }).unwrap();
+    let key = Key::of("state").text("orders");
+    catalog.environment().meta.batch(vec![Write::put(key.clone(), state)]).unwrap();
+    key
+}
+
+#[test]
+fn what_is_revoked_while_it_is_copied_does_not_come_back() {
+    for (written, deleted, is_back) in
+        [("nothing", "state", true), ("kept-state", "state", false), ("state", "kept-state", false)]
+    {
+        let rig = Rig::new();
+        let catalog = rig.open();
+        let _protocol = serve(&catalog, false);
+        let key = create_restorable(&catalog, "eve");
+        let revoke = || rig.meta.delete_before(written, Key::of(deleted));
+        if deleted == "state" {
+            revoke();
+        }
+        catalog.delete("orders").unwrap();
+        revoke();
+        catalog.undo.restore(&catalog.kept_topics()[0], Restoring::default()).unwrap();
+        assert_eq!(rig.meta.get(&key).unwrap().is_some(), is_back, "before a write of {written}");
+    }
+}
+
+#[test]
+fn a_restored_topic_gets_nothing_from_the_failed_restore_of_another() {
+    let rig = Rig::new();
+    let catalog = rig.open();
+    let _protocol = serve(&catalog, false);
+    let key = create_restorable(&catalog, "eve");
+    catalog.delete("orders").unwrap();
+    let first = catalog.kept_topics().remove(0);
+    create_restorable(&catalog, "");
+    rig.meta.batch(vec![Write::delete(key.clone())]).unwrap();
+    let second = catalog.delete("orders").unwrap().id;
+    rig.meta.refuse_puts_under("topic");
+    catalog.undo.restore(&first, Restoring::default()).unwrap_err();
+    rig.meta.heal();
+    assert!(rig.meta.get(&key).unwrap().is_some());
+    let second = catalog.kept_topics().into_iter().find(|it| it.topic.id == second).unwrap();
+    catalog.undo.restore(&second, Restoring::default()).unwrap();
+    assert!(rig.meta.get(&key).unwrap().is_none());
 }

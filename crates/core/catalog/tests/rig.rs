@@ -35,6 +35,7 @@ impl Rig {
         let meta = Arc::new(FaultyMeta {
             store,
             fault: Mutex::new(None),
+            racing_delete: Mutex::new(None),
             is_down: AtomicBool::new(false),
             has_lost: AtomicBool::new(false),
             batches: AtomicU64::new(0),
@@ -123,6 +124,7 @@ enum Fault {
 pub(crate) struct FaultyMeta {
     store: MemoryStore,
     fault: Mutex<Option<(&'static str, Fault)>>,
+    racing_delete: Mutex<Option<(&'static str, Key)>>,
     is_down: AtomicBool,
     has_lost: AtomicBool,
     batches: AtomicU64,
@@ -155,6 +157,11 @@ impl FaultyMeta {
     /// Loses the response to a write, and has another node write the record again before it is read back.
     pub(crate) fn overtake_under(&self, word: &'static str) {
         *self.fault.lock() = Some((word, Fault::Overtake));
+    }
+
+    /// Has another node delete all under `deleted`, just before the next write under `word`.
+    pub(crate) fn delete_before(&self, word: &'static str, deleted: Key) {
+        *self.racing_delete.lock() = Some((word, deleted));
     }
 
     pub(crate) fn heal(&self) {
@@ -200,6 +207,10 @@ impl MetaStore for FaultyMeta {
 
     fn batch(&self, writes: Vec<Write>) -> Result<Vec<WriteOutcome>, MetaError> {
         self.batches.fetch_add(1, Ordering::Relaxed);
+        let is_written = |word| writes.iter().any(|it| it.key.is_under(&Key::of(word)));
+        if let Some((_, deleted)) = self.racing_delete.lock().take_if(|it| is_written(it.0)) {
+            thetis_meta::delete_under(&self.store, deleted, |_| true)?;
+        }
         let puts = || writes.iter().any(|write| matches!(write.change, Change::Put { .. }));
         if self.is_down.load(Ordering::Relaxed) && puts() {
             return Err(Refusal::Unavailable { cause: cause() }.into());

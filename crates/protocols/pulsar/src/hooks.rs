@@ -1,18 +1,18 @@
 //! What this protocol does in the life of a topic, whichever protocol's client asks for it. The catalog calls it.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use thetis_access::Change;
+use thetis_access::{Change, Resource, Rule};
 use thetis_catalog::{
     CatalogError, Deletion, Format, HookError, KeptTopic, Location, Node, RetentionPolicies, Topic,
     TopicHooks, TopicRecord, TopicSpec, split_partition_name,
 };
-use thetis_meta::{MetaError, keys_under, keyspace};
+use thetis_meta::{Key, MetaError, keys_under, keyspace};
 use thetis_schema::topic::Schemas;
 use thetis_stream::Stream;
-use thetis_types::{map_of, planted};
+use thetis_types::{map_of, planted, set_of};
 use tokio::task::block_in_place;
 
 use crate::dedup::{self, Sequences};
@@ -61,14 +61,21 @@ impl TopicHooks for Front {
         Ok(())
     }
 
-    fn revoked_with(&self, topic: &Topic) -> Result<Vec<String>, HookError> {
+    fn revoked_with(
+        &self,
+        topic: &TopicRecord,
+        staying: &BTreeSet<Key>,
+    ) -> Result<Vec<String>, HookError> {
         let Some(name) = TopicName::of_stored(&topic.name) else { return Ok(Vec::new()) };
         let own = self.policies.get(Kind::Topic, &name.to_string())?;
-        let Some(scope) = own_permissions(self, topic.format, &name, own.as_ref()) else {
+        let scope = Scope::topic(&name).ok();
+        let Some(scope) = scope.filter(|_| has_own_permissions(self, topic.format, own.as_ref()))
+        else {
             return Ok(Vec::new());
         };
-        let changes = revocation(&scope, self.permissions.grants(&scope)?)?;
-        Ok(changes.iter().filter_map(removed_acl).collect())
+        let acls = acls_of(&scope, self.permissions.grants(&scope)?)?;
+        let revoked = revoked_acls(self, topic, &acls, staying)?;
+        Ok(revoked.iter().map(|key| acls[key].to_string()).collect())
     }
 
     /// Without its namespace, the topic would lack that namespace's retention.
@@ -140,30 +147,42 @@ fn name_to_ask(front: &Front, topic: &Topic) -> Option<TopicName> {
     TopicName::of_stored(&topic.name).filter(|_| can_ask)
 }
 
-/// The permissions that go with a topic which has these `policies`.
-fn own_permissions(
-    front: &Front,
-    format: Format,
-    name: &TopicName,
-    policies: Option<&Policies>,
-) -> Option<Scope> {
+/// Whether its permissions go with a topic which has these `policies`.
+fn has_own_permissions(front: &Front, format: Format, policies: Option<&Policies>) -> bool {
     // The ACLs of a topic that is not administered through Pulsar outlive it, as in Apache Kafka.
     // Nor may an ACL that Pulsar has not granted go with its topic, where that would open the name to everybody.
     let opens = front.settings.access.state().rules.allows_without();
-    let has_permissions = (format == Format::Pulsar && !opens)
-        || policies.is_some_and(|it| it.contains_key(HAS_PERMISSIONS));
-    Scope::topic(name).ok().filter(|_| has_permissions)
+    (format == Format::Pulsar && !opens)
+        || policies.is_some_and(|it| it.contains_key(HAS_PERMISSIONS))
 }
 
-fn revocation(scope: &Scope, grants: Grants) -> Result<Vec<Change>, Refused> {
-    scope.changes(&map_of(grants.into_keys().map(|role| (role, Vec::new()))))
+/// The ACLs in which the permissions of these roles can be stored, by their keys.
+fn acls_of(scope: &Scope, grants: Grants) -> Result<BTreeMap<Key, Rule>, Refused> {
+    let changes = scope.changes(&map_of(grants.into_keys().map(|role| (role, Vec::new()))))?;
+    let keyed = |change: Change| {
+        let rule = change.removed_rule()?.clone();
+        Some((change.into_write().key, rule))
+    };
+    Ok(map_of(changes.into_iter().filter_map(keyed)))
 }
 
-fn removed_acl(change: &Change) -> Option<String> {
-    match change {
-        Change::RemoveRule(rule) => Some(rule.to_string()),
-        _ => None,
+/// Which of its own `acls` go with `topic`. None does if its table would be open to everybody then.
+fn revoked_acls(
+    front: &Front,
+    topic: &TopicRecord,
+    acls: &BTreeMap<Key, Rule>,
+    staying: &BTreeSet<Key>,
+) -> Result<Vec<Key>, CatalogError> {
+    let revoked = acls.iter().filter(|(key, _)| !staying.contains(key));
+    let rules = set_of(revoked.clone().map(|it| it.1));
+    let state = front.settings.access.state();
+    let opens = state.rules.allows_without()
+        && !rules.is_empty()
+        && state.rules.about(Resource::Topic, &topic.name).all(|it| rules.contains(it));
+    if opens && front.catalog.tables.may_outlive(topic)? {
+        return Ok(Vec::new());
     }
+    Ok(revoked.map(|it| it.0.clone()).collect())
 }
 
 /// Removes what is kept under the name of a deleted topic: its permissions, then the policies that say that it has some.
@@ -174,17 +193,24 @@ pub(crate) fn forget_name(
 ) -> Result<(), Refused> {
     let Some(name) = TopicName::of_stored(&topic.name) else { return Ok(()) };
     let own = front.policies.get(Kind::Topic, &name.to_string())?;
-    let mut keys = Vec::new();
-    if let Some(scope) = own_permissions(front, topic.format, &name, own.as_ref()) {
+    let has_permissions = has_own_permissions(front, topic.format, own.as_ref());
+    let (mut keys, mut left) = (Vec::new(), Vec::new());
+    if let Some(scope) =
+        Scope::topic(&name).ok().filter(|_| has_permissions || deletion.is_kept(topic.id))
+    {
         let grants = front.permissions.grants(&scope)?;
         let rescued = format!("{}{}", topic.name, thetis_access::RESCUED_SUFFIX);
-        if front.catalog.get(&rescued).is_some() {
+        if has_permissions && front.catalog.get(&rescued).is_some() {
             front.permissions.keep_closed(rescued, &grants)?;
         }
-        let staying = deletion.acls_of_restored(&topic.name)?;
-        let mut changes = revocation(&scope, grants)?;
-        changes.retain(|change| removed_acl(change).is_none_or(|acl| !staying.contains(&acl)));
-        keys.extend(changes.into_iter().map(|change| change.into_write().key));
+        let mut acls = acls_of(&scope, grants)?;
+        if has_permissions {
+            keys = revoked_acls(front, topic, &acls, &deletion.acls_of_restored(&topic.name)?)?;
+        }
+        for key in &keys {
+            acls.remove(key);
+        }
+        left.extend(acls.into_keys());
     }
     let revoked = Scope::topic(&name).ok().filter(|_| !keys.is_empty());
     for partition in front.policies.partitions_with_policies(&name)? {
@@ -194,7 +220,7 @@ pub(crate) fn forget_name(
         }
     }
     keys.extend(own.map(|_| Kind::Topic.key_of(&name.to_string())));
-    deletion.remove_by_name(&topic.name, keys)?;
+    deletion.remove_by_name(&topic.name, keys, &left)?;
     revoked.map_or(Ok(()), |scope| front.permissions.read_grants(&scope))
 }
 
@@ -206,10 +232,10 @@ fn retain_named(front: &Front, topics: &mut Vec<&TopicRecord>) -> Result<(), Met
     }
     let with_policies = names_with_policies(front)?;
     front.settings.access.read()?;
-    let has_acls = front.settings.access.state().rules.iter().next().is_some();
+    let state = front.settings.access.state();
     topics.retain(|topic| {
         let name = TopicName::of_stored(&topic.name);
-        (has_acls && topic.format == Format::Pulsar)
+        state.rules.named(&topic.name).next().is_some()
             || name.is_some_and(|name| with_policies.contains(&name.to_string()))
     });
     Ok(())

@@ -3,6 +3,43 @@
 from links.observed import pulsar_admin
 
 
+def restore_over_successor(west, topic, role):
+    """Returns the topic's ACLs afterwards."""
+    pulsar_admin(west, "PUT", f"persistent/public/default/{topic}")
+    pulsar_admin(west, "POST", f"persistent/public/default/{topic}/permissions/{role}", ["consume"])
+    west.thetis("topic", "restore", topic, "--replace")
+    return west.thetis("acl", "list", "--topic", topic)
+
+
+def acls_that_outlive_a_topic_stay(west):
+    west.thetis("topic", "create", "tips")
+    west.thetis("topic", "create", "with-policy")
+    pulsar_admin(west, "POST", "persistent/public/default/with-policy/messageTTL?messageTTL=600")
+    pulsar_admin(west, "PUT", "persistent/public/default/of-pulsar")
+    for topic in "tips", "with-policy", "of-pulsar":
+        west.thetis("acl", "add", "--user", "hr", "--topic", topic, "--operation", "read")
+        west.thetis("topic", "delete", topic)
+        acls = restore_over_successor(west, topic, "eve")
+        assert "User:hr" in acls and "User:eve" not in acls, topic
+
+    # One that was revoked since, and granted anew, belongs to the successor.
+    west.thetis("topic", "create", "fees")
+    for user in "hr", "ann":
+        west.thetis("acl", "add", "--user", user, "--topic", "fees", "--operation", "read")
+    west.thetis("topic", "delete", "fees")
+    west.thetis("acl", "delete", "--user", "ann", "--topic", "fees")
+    acls = restore_over_successor(west, "fees", "ann")
+    assert "User:hr" in acls and "User:ann" not in acls
+
+
+def a_table_stays_closed(west):
+    pulsar_admin(west, "PUT", "persistent/public/default/rows")
+    pulsar_admin(west, "POST", "persistent/public/default/rows/permissions/hr", ["consume"])
+    west.thetis("topic", "alter", "rows", "--set", "thetis.table=raw")
+    west.thetis("topic", "delete", "rows")
+    assert "User:hr" in west.thetis("acl", "list", "--topic", "rows")
+
+
 def run(sites):
     west = sites.west
     pulsar_admin(west, "PUT", "persistent/public/default/wage")
@@ -19,20 +56,16 @@ def run(sites):
     acls = west.thetis("acl", "list", "--topic", "wage")
     assert "User:hr" in acls and "User:eve" not in acls
 
-    # But a Kafka topic keeps the ACLs that have outlived it.
-    west.thetis("topic", "create", "tips")
-    west.thetis("acl", "add", "--user", "hr", "--topic", "tips", "--operation", "read")
-    west.thetis("topic", "delete", "tips")
-    pulsar_admin(west, "PUT", "persistent/public/default/tips")
-    pulsar_admin(west, "POST", "persistent/public/default/tips/permissions/eve", ["consume"])
-    west.thetis("topic", "restore", "tips", "--replace")
-    acls = west.thetis("acl", "list", "--topic", "tips")
-    assert "User:hr" in acls and "User:eve" not in acls
+    acls_that_outlive_a_topic_stay(west)
+    a_table_stays_closed(west)
 
     pulsar_admin(west, "PUT", "persistent/public/default/bonus")
     pulsar_admin(west, "POST", "persistent/public/default/bonus/permissions/hr", ["consume"])
     west.thetis("topic", "delete", "bonus")
     west.thetis("acl", "delete", "--user", "hr", "--topic", "bonus")
     west.refuses("--accept-acls", "topic", "restore", "bonus")
+    for user in "ann", "zed":
+        west.thetis("acl", "add", "--user", user, "--topic", "bonus", "--operation", "read")
+    assert "User:zed" in west.refuses("User:ann", "topic", "restore", "bonus")
     west.thetis("topic", "restore", "bonus", "--accept-acls")
     assert "User:hr" not in west.thetis("acl", "list", "--topic", "bonus")

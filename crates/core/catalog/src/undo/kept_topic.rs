@@ -3,16 +3,13 @@
 //! It is written before its topic is deleted, and only a purge removes it, not a restore. So a node that finds a topic deleted,
 //! and then finds no such record, knows that its streams are gone for good.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use thetis_meta::{
-    Guard, Key, MetaError, MetaStore, PAGE_ITEMS_MAX, Table, Version, Versioned, Write, keys_under,
-    keyspace, write_all,
-};
+use thetis_meta::{Key, MetaStore, Table, Version, Write, keyspace, write_all};
 
 use crate::deletion::DELETIONS;
-use crate::{CatalogError, Format, TopicId, TopicRecord};
+use crate::{CatalogError, TopicId, TopicRecord};
 
 pub(crate) const KEPT: Table<KeptTopic, CatalogError> = Table::json(&keyspace::KEPT_TOPICS);
 
@@ -86,37 +83,6 @@ impl KeptTopic {
         // A purge that has begun meanwhile may have missed them.
         if KEPT.get(meta, &self.key())?.is_none_or(|it| it.until_ms == 0) {
             write_all(meta, deletes)?;
-        }
-        Ok(())
-    }
-
-    /// The ACLs that its deletion has left on the name, as text. Blocks.
-    pub(crate) fn outliving_acls(
-        &self,
-        meta: &dyn MetaStore,
-    ) -> Result<BTreeSet<String>, MetaError> {
-        // Pulsar's permissions do not outlive a topic, so the same one was granted anew, and for a successor.
-        if self.topic.format == Format::Pulsar
-            || !keys_under(meta, self.state_key("keys"))?.is_empty()
-        {
-            return Ok(BTreeSet::new());
-        }
-        Ok(self.acls.keys().cloned().collect())
-    }
-
-    /// Saves the records of these keys for a restore.
-    pub(crate) fn save_keys(
-        &self,
-        meta: &dyn MetaStore,
-        keys: &[Key],
-        guard: &Guard,
-    ) -> Result<(), MetaError> {
-        for keys in keys.chunks(PAGE_ITEMS_MAX) {
-            let put = |(key, stored): (&Key, Option<Versioned>)| {
-                let put = Write::put(self.state_key("keys").bytes(key.as_bytes()), stored?.value);
-                Some(put.guarded_by(guard.clone()))
-            };
-            write_all(meta, keys.iter().zip(meta.get_all(keys)?).filter_map(put).collect())?;
         }
         Ok(())
     }

@@ -10,23 +10,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use thetis_meta::{
-    Component, Condition, Guard, Item, Key, Write, delete_under, items, keyspace, write_all,
-};
+use thetis_meta::{Condition, Guard, Key, Write, delete_under, keyspace, write_all};
 use thetis_types::retry::retry_while;
 
 use crate::config::LINK;
 use crate::delete::Claim;
-use crate::deletion::{After, DELETIONS, DeletionRecord};
+use crate::deletion::{After, DELETIONS, DeletionRecord, Unfinished};
 use crate::record::topic_key;
 use crate::topics::bytes_of;
 use crate::undo::grace::{DeleteMode, OPEN_TO_ALL};
 use crate::undo::kept_topic::states_key;
+use crate::undo::saved::{Saved, drop_revoked};
 use crate::{CatalogError, KeptTopic, Topic, TopicRecord, TopicSpec, Undo, collision};
 
 /// How often, and with what pause, a step is tried that needs leaders. One may be failing over.
 const TRIES_MAX: u32 = 100;
 const TRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Changed ACLs that a refusal names. It counts the others.
+const NAMED_ACLS_MAX: usize = 10;
 
 const NAME_TAKEN: &str = "a new topic has its name, perhaps because a client has created it automatically; copy what you \
                           need from that, stop its clients, and add --replace; for the new topic's own deleted records, \
@@ -71,7 +73,10 @@ impl Undo {
                 self.registry.check_total(&name, partitions.len(), bytes)?;
             }
         }
-        self.check_acls(kept, how)?;
+        // Otherwise the name still has ACLs that are about to go. The restore compares them once they are gone.
+        if self.unfinished_as(kept)?.is_empty() {
+            self.check_acls(kept, how)?;
+        }
         let hooks = self.hooks.all();
         if hooks.iter().all(|it| it.name() != "kafka")
             && !self.registry.environment().read_under(kept.state_key("kafka"))?.is_empty()
@@ -97,12 +102,13 @@ impl Undo {
     /// The ACLs that go with the topic that has taken the name.
     fn acls_of_successor(&self, kept: &KeptTopic) -> Result<Vec<String>, CatalogError> {
         let Some(successor) = self.registry.get(&kept.topic.name) else { return Ok(Vec::new()) };
+        let successor = successor.record();
         let staying = kept.outliving_acls(&*self.registry.environment().meta)?;
         let mut leaving = Vec::new();
         for hooks in self.hooks.all() {
-            leaving.extend(hooks.revoked_with(&successor).map_err(|why| kept.refusal(why))?);
+            leaving
+                .extend(hooks.revoked_with(&successor, &staying).map_err(|why| kept.refusal(why))?);
         }
-        leaving.retain(|acl| !staying.contains(acl));
         Ok(leaving)
     }
 
@@ -114,19 +120,30 @@ impl Undo {
             now.remove(&acl);
         }
         let rules = keyspace::ACL_RULES.key();
-        if self.saved_keys(kept)?.iter().any(|(key, _)| key.is_under(&rules)) {
+        if kept
+            .saved(&*self.registry.environment().meta, Saved::Removed)?
+            .keys()
+            .any(|key| key.is_under(&rules))
+        {
             now.remove(OPEN_TO_ALL);
         } else if now.is_empty() && self.grace_periods.is_open_without_own(name) {
             now.insert(OPEN_TO_ALL.to_owned(), true);
         }
         let added = now.iter().filter(|(acl, allows)| **allows && !kept.acls.contains_key(*acl));
         let removed = kept.acls.iter().filter(|(acl, allows)| !**allows && !now.contains_key(*acl));
-        let mut changes =
-            added.map(|it| (it.0, "added")).chain(removed.map(|it| (it.0, "removed")));
-        if let Some((acl, change)) = changes.next().filter(|_| !how.accepts_acls) {
-            return Err(kept.refusal(format_args!("the ACL ({acl}) was {change} since the deletion, and that would open the old records; undo it, or add --accept-acls")));
+        let changes = added.map(|it| (it.0, "added")).chain(removed.map(|it| (it.0, "removed")));
+        let mut changes = changes.map(|(acl, change)| format!("the ACL ({acl}) was {change}"));
+        let mut named = Vec::from_iter(changes.by_ref().take(NAMED_ACLS_MAX));
+        if named.is_empty() || how.accepts_acls {
+            return Ok(());
         }
-        Ok(())
+        named.extend(
+            Some(changes.count())
+                .filter(|it| *it > 0)
+                .map(|it| format!("{it} more ACLs were changed")),
+        );
+        let named = named.join(" and ");
+        Err(kept.refusal(format_args!("{named} since the deletion, and that would open the old records; undo it, or add --accept-acls")))
     }
 
     /// Brings a deleted topic back, with its id, records, settings and readers. Blocks.
@@ -176,12 +193,7 @@ impl Undo {
             self.deletions.delete_one(name, kept_for)?;
         }
         self.finish_deletions_as(kept)?;
-        let saved = self.saved_keys(kept)?;
-        let put = |(key, value): &(Key, bytes::Bytes)| {
-            Write::put(key.clone(), value.clone()).guarded_by(guard.clone())
-        };
-        write_all(meta, saved.iter().map(put).collect())?;
-        let keys = Vec::from_iter(saved.into_iter().map(|it| it.0));
+        let keys = kept.put_back(meta, guard)?;
         self.announcements.send(&keys);
         for hooks in self.hooks.all() {
             with_retries(|| {
@@ -222,6 +234,8 @@ impl Undo {
     /// Drops the saved records of deleted topics whose key `is_revoked`, so that no restore puts them back. Returns those
     /// keys. Blocks.
     ///
+    /// Call it before and after you remove the records themselves: a restore or a deletion may be moving them meanwhile.
+    ///
     /// # Errors
     /// Metadata failed; call again.
     pub fn drop_saved(
@@ -229,51 +243,39 @@ impl Undo {
         is_revoked: &dyn Fn(&Key) -> bool,
         dry_run: bool,
     ) -> Result<Vec<Key>, CatalogError> {
-        let meta = &*self.registry.environment().meta;
-        let (mut revoked, mut writes) = (Vec::new(), Vec::new());
-        for item in items(meta, keyspace::KEPT_STATE.key()) {
-            let item = item?;
-            if let [.., Component::Word(word), Component::Bytes(key)] = &item.key.components()[..]
-                && word == "keys"
-                && let Some(key) = Key::decode(key).ok().filter(is_revoked)
-            {
-                revoked.push(key);
-                writes.push(Write::delete(item.key));
-            }
-        }
-        if !dry_run {
-            write_all(meta, writes)?;
-        }
-        Ok(revoked)
+        Ok(drop_revoked(&*self.registry.environment().meta, is_revoked, dry_run)?)
     }
 
-    fn saved_keys(&self, kept: &KeptTopic) -> Result<Vec<(Key, bytes::Bytes)>, CatalogError> {
-        let original = |item: Item| {
-            let key = match item.key.components().pop() {
-                Some(Component::Bytes(key)) => Key::decode(&key).ok(),
-                _ => None,
-            };
-            let odd = || CatalogError::Record { detail: format!("{} names no key", item.key) };
-            Ok((key.ok_or_else(odd)?, item.stored.value))
-        };
-        let saved = self.registry.environment().read_under(kept.state_key("keys"))?;
-        saved.into_iter().map(original).collect()
+    /// The deletions of this name, and restores of other topics, that have state to remove.
+    fn unfinished_as(&self, kept: &KeptTopic) -> Result<Vec<Unfinished>, CatalogError> {
+        let under = DELETIONS.key().text(&kept.topic.name);
+        let mut found = self.deletions.unfinished(under, &self.hooks.all())?;
+        found.retain(|it| match it.record.after {
+            None => true,
+            Some(After::Restore) => it.record.topic.id != kept.topic.id,
+            Some(After::Purge) => false,
+        });
+        Ok(found)
     }
 
     /// Waits until the deleted topics of this name are closed, and have saved their state.
     fn finish_deletions_as(&self, kept: &KeptTopic) -> Result<(), CatalogError> {
         let hooks = self.hooks.all();
         with_retries(|| {
-            let mut found =
-                self.deletions.unfinished(DELETIONS.key().text(&kept.topic.name), &hooks)?;
-            found.retain(|it| it.record.after.is_none());
+            let found = self.unfinished_as(kept)?;
             if found.is_empty() && self.closings.unconfirmed(&[kept.topic.id].into())?.is_empty() {
                 return Ok(());
             }
+            let why = match found.iter().any(|it| it.record.after.is_some()) {
+                true => {
+                    "another restore of this name is under way, or was interrupted; try again in a minute"
+                }
+                false => {
+                    "a deletion of this name waits for a leader or an open transaction; try again"
+                }
+            };
             self.deletions.resume(found, &hooks)?;
-            Err(kept.refusal(
-                "a deletion of this name waits for a leader or an open transaction; try again",
-            ))
+            Err(kept.refusal(why))
         })
     }
 }

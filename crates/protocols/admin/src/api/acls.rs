@@ -149,6 +149,8 @@ fn delete(request: &Request, DeleteAcls { filter, dry_run }: DeleteAcls) -> Resu
         return Err(Error::invalid("this would delete all ACLs; name a principal or a resource"));
     }
     let access = &request.backend.access;
+    let revoke_saved = || revoke_saved(&request.backend, &|it| filter.fits(it), dry_run);
+    let saved = revoke_saved()?;
     // Another node may have added one a moment ago.
     access.read().map_err(Error::unavailable)?;
     let mut acls =
@@ -156,7 +158,7 @@ fn delete(request: &Request, DeleteAcls { filter, dry_run }: DeleteAcls) -> Resu
     if !dry_run {
         request.change_access(acls.iter().cloned().map(Change::RemoveRule).collect())?;
     }
-    acls.extend(revoke_saved(&request.backend, &|it| filter.fits(it), dry_run)?);
+    acls.extend(saved.into_iter().chain(revoke_saved()?));
     acls.sort_unstable();
     acls.dedup();
     Ok(Acls { acls })

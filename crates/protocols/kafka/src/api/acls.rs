@@ -3,6 +3,7 @@
 use thetis_access::{
     ANY_NAME, Change, Operation, Pattern, Permission, Resource, Rule, canonical_host,
 };
+use thetis_catalog::CatalogError;
 
 use super::{Client, blocking};
 use crate::broker::Broker;
@@ -119,9 +120,11 @@ pub(super) fn delete(
     request: DeleteAclsRequest,
     client: &Client,
 ) -> DeleteAclsResponse {
+    let revoked = revoke_from_deleted_topics(broker, &request.filters);
     let found: Vec<_> = request.filters.iter().map(|filter| matching(broker, filter)).collect();
     let changes = found.iter().flatten().flatten().cloned().map(Change::RemoveRule);
-    let written = client.change_access(broker, ApiKey::DeleteAcls, changes.collect());
+    let written =
+        revoked.and_then(|()| client.change_access(broker, ApiKey::DeleteAcls, changes.collect()));
     let written = written.and_then(|()| revoke_from_deleted_topics(broker, &request.filters));
     let results =
         found.into_iter().map(|found| match found.and_then(|acls| written.clone().and(Ok(acls))) {
@@ -138,10 +141,16 @@ fn revoke_from_deleted_topics(broker: &Broker, filters: &[AclFilter]) -> Result<
     let tests = Vec::from_iter(filters.iter().filter_map(|it| test_of(it).ok()));
     let is_revoked =
         |key: &_| thetis_access::rule_in(key).is_some_and(|acl| tests.iter().any(|it| it(&acl)));
-    blocking(|| broker.catalog.undo.drop_saved(&is_revoked, false)).map(drop).map_err(|error| {
-        let why = format!(
-            "the ACLs are deleted, but a restored topic may bring them back: {error}; try again"
-        );
+    let revoke = || -> Result<(), CatalogError> {
+        if !broker.catalog.undo.drop_saved(&is_revoked, false)?.is_empty() {
+            // A restore may have put them back a moment ago.
+            broker.access.read()?;
+        }
+        Ok(())
+    };
+    blocking(revoke).map_err(|error| {
+        let why =
+            format!("some ACLs may remain, or come back with a restored topic: {error}; try again");
         (ErrorCode::UnknownServerError, why)
     })
 }

@@ -43,7 +43,9 @@ pub(super) fn act(
     let changes = scope.changes(&grants)?;
     let revoked = Vec::from_iter(changes.iter().filter_map(Change::removed_rule));
     let is_revoked = |key: &_| rule_in(key).is_some_and(|it| revoked.contains(&&it));
-    block_in_place(|| front.catalog.undo.drop_saved(&is_revoked, false)).map_err(Refused::from)?;
+    let drop_saved = || block_in_place(|| front.catalog.undo.drop_saved(&is_revoked, false));
+    drop_saved().map_err(Refused::from)?;
     front.permissions.grant(scope, &grants)?;
+    drop_saved().map_err(Refused::from)?;
     Ok(AdminResponse::Done)
 }

@@ -280,10 +280,13 @@ impl<'a> Plan<'a> {
 
     fn change_access(&self, changes: Vec<Change>) -> Result<(), Error> {
         let removed = set_of(changes.iter().filter_map(Change::removed_rule).cloned());
-        if !removed.is_empty() {
-            acls::revoke_saved(self.backend, &|it| removed.contains(it), false)?;
-        }
-        Ok(self.attempt.change_access(changes)?)
+        let revoke_saved = || match removed.is_empty() {
+            true => Ok(()),
+            false => acls::revoke_saved(self.backend, &|it| removed.contains(it), false).map(drop),
+        };
+        revoke_saved()?;
+        self.attempt.change_access(changes)?;
+        revoke_saved()
     }
 
     /// Returns an outcome for each step.
