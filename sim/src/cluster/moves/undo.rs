@@ -73,7 +73,8 @@ impl Mistakes {
         for id in restorable {
             let topic = retry("restore a deleted topic", || {
                 let live = catalog.look(NAME).ok()?.filter(|it| it.id == id);
-                catalog.refresh_kept().ok()?;
+                // Real nodes hear of purges in their job `undo`, which does not run here.
+                site.running().try_for_each(|node| node.catalog().refresh_kept()).ok()?;
                 live.or_else(|| {
                     catalog
                         .undo
