@@ -185,7 +185,7 @@ def replace_release(clients: Clients) -> None:
     assert {pod["spec"]["containers"][0]["image"] for pod in pods().values()} == {IMAGE}
     clients.await_progress()
     run("kubectl exec thetis-0 -- thetis cluster upgrade")
-    assert status()["level"] == level, "this release adds no level"
+    until("the level is raised", lambda: status()["level"] > level)
 
 
 def upgrade() -> None:
