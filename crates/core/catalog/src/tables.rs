@@ -57,16 +57,17 @@ impl TableProgress {
     /// # Errors
     /// Metadata failed.
     pub fn may_outlive(&self, topic: &TopicRecord) -> Result<bool, CatalogError> {
-        // Only the built-in catalog has its tables in the metadata.
-        if topic.configs.get(TABLE).is_some_and(|it| it != "off") {
-            return Ok(true);
-        }
-        for row in TABLES.scan(&*self.registry.environment().meta, TABLES.key()) {
-            if row?.record.topic == topic.name {
-                return Ok(true);
-            }
-        }
-        Ok(false)
+        let is_set = topic.configs.get(TABLE).is_some_and(|it| it != "off");
+        Ok(is_set || self.topics_with_tables()?.contains(&topic.name))
+    }
+
+    /// The names of the topics, also deleted ones, that have a table in the built-in catalog. Blocks.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn topics_with_tables(&self) -> Result<Vec<String>, CatalogError> {
+        let rows = TABLES.scan(&*self.registry.environment().meta, TABLES.key());
+        rows.map(|row| Ok(row?.record.topic)).collect()
     }
 
     /// Call it before these topics are deleted. Afterwards their schemas and transactions are gone.

@@ -9,6 +9,8 @@ use thetis_access::{
     ANONYMOUS, ANY_NAME, ANY_USER, Access, Attempt, Caller, Change, GROUP_PREFIX, Operation,
     Pattern, Permission, Resource, Rule, principal_of,
 };
+use thetis_catalog::Catalog;
+use thetis_types::{map_of, set_of};
 use tokio::task::block_in_place;
 
 use crate::error::Refused;
@@ -171,6 +173,36 @@ impl Permissions {
             grants.entry(role).or_default();
         }
         self.grant(scope, &grants)
+    }
+
+    /// Revokes the permissions on a tenant or namespace that is being deleted. A table that everybody could use otherwise keeps
+    /// them, under its topic's name.
+    pub(crate) fn revoke_all(&self, scope: &Scope, catalog: &Catalog) -> Result<(), Refused> {
+        let roles = self.grants(scope)?.into_keys();
+        let revocations = scope.changes(&map_of(roles.map(|role| (role, Vec::new()))))?;
+        if revocations.is_empty() {
+            return Ok(());
+        }
+        let revoked = set_of(revocations.iter().filter_map(Change::removed_rule));
+        let (state, mut passed_on) = (self.access.state(), Vec::new());
+        if state.rules.allows_without() {
+            for topic in block_in_place(|| catalog.tables.topics_with_tables())? {
+                let rules = Vec::from_iter(state.rules.about(Resource::Topic, &topic));
+                if rules.iter().all(|it| revoked.contains(it)) {
+                    let literal = |it: &Rule| Rule {
+                        pattern: Pattern::Literal,
+                        name: topic.clone(),
+                        ..it.clone()
+                    };
+                    passed_on.extend(rules.into_iter().map(literal).map(Change::AddRule));
+                }
+            }
+        }
+        drop(state);
+        for changes in [passed_on, revocations].into_iter().filter(|it| !it.is_empty()) {
+            block_in_place(|| self.access.change(changes))?;
+        }
+        Ok(())
     }
 
     /// Has the permissions on a topic revoked when it is deleted, through any protocol.

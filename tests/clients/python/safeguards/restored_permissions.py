@@ -1,6 +1,8 @@
 """Where a topic without ACLs is open to all, a restore does not open one whose last permission was revoked."""
 
 from links.observed import pulsar_admin
+from links.sites import http
+from programs.waiting import eventually
 
 
 def restore_over_successor(west, topic, role):
@@ -40,6 +42,36 @@ def a_table_stays_closed(west):
     assert "User:hr" in west.thetis("acl", "list", "--topic", "rows")
 
 
+def a_table_keeps_the_permissions_of_its_namespace_and_tenant(west):
+    pulsar_admin(west, "PUT", "tenants/firm", {"adminRoles": ["boss"]})
+    for namespace in "pay", "news":
+        pulsar_admin(west, "PUT", f"namespaces/firm/{namespace}")
+    pulsar_admin(west, "PUT", "tenants/club", {})
+    pulsar_admin(west, "PUT", "namespaces/club/fees")
+    for namespace in "firm/pay", "club/fees":
+        pulsar_admin(west, "POST", f"namespaces/{namespace}/permissions/hr", ["consume"])
+    topics = ["firm/pay/rows", "club/fees/rows"]
+    for topic in topics:
+        pulsar_admin(west, "PUT", f"persistent/{topic}")
+        west.thetis("topic", "alter", topic, "--set", "thetis.table=raw")
+    tables = f"http://{west.nodes[0]['admin']}/iceberg/v1/namespaces/thetis/tables"
+
+    def have_tables():
+        listed = str(http("GET", tables))
+        return all(topic.replace("/", "_") in listed for topic in topics)
+
+    eventually("the tables exist", have_tables)
+    for topic in topics:
+        west.thetis("topic", "delete", topic)
+    for path in "namespaces/firm/pay", "namespaces/firm/news", "tenants/firm", "namespaces/club/fees":
+        pulsar_admin(west, "DELETE", path)
+    acls = west.thetis("acl", "list", "--topic", "firm/pay/rows")
+    assert "User:boss" in acls and "User:hr" not in acls
+    assert "User:hr" in west.thetis("acl", "list", "--topic", "club/fees/rows")
+    for topic in "firm/news/other", "club/fees/other":
+        assert "User:" not in west.thetis("acl", "list", "--topic", topic)
+
+
 def run(sites):
     west = sites.west
     pulsar_admin(west, "PUT", "persistent/public/default/wage")
@@ -58,6 +90,7 @@ def run(sites):
 
     acls_that_outlive_a_topic_stay(west)
     a_table_stays_closed(west)
+    a_table_keeps_the_permissions_of_its_namespace_and_tenant(west)
 
     pulsar_admin(west, "PUT", "persistent/public/default/bonus")
     pulsar_admin(west, "POST", "persistent/public/default/bonus/permissions/hr", ["consume"])

@@ -168,7 +168,7 @@ fn tenant(front: &Front, name: &str, asked: &AdminRequest<'_>) -> AdminResult {
             for namespace in namespaces {
                 delete_namespace(front, &namespace, asked)?;
             }
-            front.permissions.grant_only(&scope, Grants::new())?;
+            front.permissions.revoke_all(&scope, &front.catalog)?;
             front.policies.forget(Kind::Tenant, name)?;
         }
         _ => return Err(Failure::nothing()),
@@ -249,7 +249,7 @@ fn delete_namespace(front: &Front, name: &str, asked: &AdminRequest<'_>) -> Admi
     let topics = front.topics.counts(|topic| topic.namespace == name);
     check_deletion(front, topics.is_empty(), "forceDeleteNamespaceAllowed", asked)?;
     topics::delete_all(front, &Vec::from_iter(topics.into_iter().map(|(topic, _)| topic)))?;
-    front.permissions.grant_only(&Scope::namespace(name), Grants::new())?;
+    front.permissions.revoke_all(&Scope::namespace(name), &front.catalog)?;
     front.policies.forget(Kind::Namespace, name)?;
     Ok(AdminResponse::Done)
 }
