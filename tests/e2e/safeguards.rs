@@ -34,6 +34,16 @@ fn a_restore_opens_no_topic_whose_permissions_were_revoked() {
 }
 
 #[test]
+#[ignore = "ci: slow"]
+fn no_deletion_opens_a_copy() {
+    run_with(
+        "deleted_copies",
+        ["east", "west"],
+        &["--access-allow-without-acls=true", "--topic-undo=1h"],
+    );
+}
+
+#[test]
 fn mapping_rules_name_the_users_of_certificates() {
     run("certificate_names", ["west"]);
 }

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use thetis_access::{Change, Resource, Rule};
+use thetis_catalog::config::LINK;
 use thetis_catalog::{
     CatalogError, Deletion, Format, HookError, KeptTopic, Location, Node, RetentionPolicies, Topic,
     TopicHooks, TopicRecord, TopicSpec, split_partition_name,
@@ -166,7 +167,8 @@ fn acls_of(scope: &Scope, grants: Grants) -> Result<BTreeMap<Key, Rule>, Refused
     Ok(map_of(changes.into_iter().filter_map(keyed)))
 }
 
-/// Which of its own `acls` go with `topic`. None does if its table would be open to everybody then.
+/// Which of its own `acls` go with `topic`. None does if its table, or the copy that its link makes again, would be open to
+/// everybody then.
 fn revoked_acls(
     front: &Front,
     topic: &TopicRecord,
@@ -179,7 +181,7 @@ fn revoked_acls(
     let opens = state.rules.allows_without()
         && !rules.is_empty()
         && state.rules.about(Resource::Topic, &topic.name).all(|it| rules.contains(it));
-    if opens && front.catalog.tables.may_outlive(topic)? {
+    if opens && (topic.configs.contains_key(LINK) || front.catalog.tables.may_outlive(topic)?) {
         return Ok(Vec::new());
     }
     Ok(revoked.map(|it| it.0.clone()).collect())

@@ -1,5 +1,7 @@
 """Where a topic without ACLs is open to all, a restore does not open one whose last permission was revoked."""
 
+import json
+
 from links.observed import pulsar_admin
 from links.sites import http
 from programs.waiting import eventually
@@ -68,8 +70,22 @@ def a_table_keeps_the_permissions_of_its_namespace_and_tenant(west):
     acls = west.thetis("acl", "list", "--topic", "firm/pay/rows")
     assert "User:boss" in acls and "User:hr" not in acls
     assert "User:hr" in west.thetis("acl", "list", "--topic", "club/fees/rows")
-    for topic in "firm/news/other", "club/fees/other":
-        assert "User:" not in west.thetis("acl", "list", "--topic", topic)
+    names = {json.loads(it)["name"] for it in west.thetis("acl", "list", "--json").splitlines()}
+    assert {it for it in names if "/" in it} == set(topics)
+
+
+def the_policies_of_a_new_namespace_revoke(west):
+    topic = "persistent/club/games/scores"
+    pulsar_admin(west, "PUT", "namespaces/club/games")
+    pulsar_admin(west, "PUT", topic)
+    pulsar_admin(west, "POST", f"{topic}/permissions/eve", ["produce", "consume"])
+    west.thetis("topic", "delete", "club/games/scores")
+    pulsar_admin(west, "DELETE", "namespaces/club/games")
+    granted = {"destination_auth": {"persistent://club/games/scores": {"eve": ["produce"]}}}
+    pulsar_admin(west, "PUT", "namespaces/club/games", {"auth_policies": granted})
+    west.thetis("topic", "restore", "club/games/scores")
+    acls = west.thetis("acl", "list", "--topic", "club/games/scores").lower()
+    assert "write" in acls and "read" not in acls
 
 
 def run(sites):
@@ -91,6 +107,7 @@ def run(sites):
     acls_that_outlive_a_topic_stay(west)
     a_table_stays_closed(west)
     a_table_keeps_the_permissions_of_its_namespace_and_tenant(west)
+    the_policies_of_a_new_namespace_revoke(west)
 
     pulsar_admin(west, "PUT", "persistent/public/default/bonus")
     pulsar_admin(west, "POST", "persistent/public/default/bonus/permissions/hr", ["consume"])

@@ -1,10 +1,10 @@
 //! Copies the ACLs of the chosen topics, and those of groups and transactional ids. No ACL makes anyone an administrator here, or
 //! opens a topic of this cluster's own. Where the two sides disagree, the one that allows less applies.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use thetis_access::{
-    ANY_NAME, Change, Operation, Pattern, Permission, Resource, Rule, Rules, group_in,
+    ANY_NAME, Change, Operation, Pattern, Permission, Resource, Rule, Rules, group_in, rule_in,
 };
 use thetis_kafka::wire::{
     AclCreation, DescribeAclsRequest, DescribeClientQuotasRequest, ErrorCode,
@@ -30,6 +30,8 @@ use crate::source::{Listing, Source};
 const ACLS_MAX: usize = 40_000;
 /// Records among which their memos are spread, so that each fits a metadata value.
 const SCOPES: u64 = 16;
+/// Begins a principal that is no client.
+const NOBODY: &str = "AtSource:";
 const PRESENT: Mark = 1;
 /// In a filter: whatever it is.
 const ANY: i8 = 1;
@@ -58,7 +60,7 @@ pub(crate) fn copy_and_count(
     };
     // After the ACLs: Pulsar's permissions go with their topic.
     let listing = source.list(None)?;
-    let (reach, orphans) = (Reach::of(round, &listing), OrphanedTopics::of(here, link, &listing));
+    let (reach, orphans) = (Reach::of(round, &listing), OrphanedTopics::of(here, link, &listing)?);
     if may_be_emptied(round, source, &baseline, &theirs)? {
         let why = "the source has neither the switched topics nor the copied ACLs, and may have lost its disks; ACLs are no longer copied";
         outcome.differences.push(why.to_owned());
@@ -69,6 +71,7 @@ pub(crate) fn copy_and_count(
     let (state, mut differences) = (here.access.state(), Remarks::default());
     let mut wanted = reach.select(&theirs, &state.rules, &mut outcome, &mut differences);
     orphans.keep_closed(&mut wanted, &state.rules, &reach.topics);
+    wanted.extend(reach.in_place_of_deleted(&wanted, &state.rules, &baseline));
     if wanted.len() > ACLS_MAX {
         return Err(format!(
             "the source has more than {ACLS_MAX} ACLs for this link; use --acls off"
@@ -76,7 +79,7 @@ pub(crate) fn copy_and_count(
         .into());
     }
     let all = map_of(wanted.iter().chain(state.rules.iter()).map(|it| (checksum(it), it)));
-    baseline.retain(|_, name| name.parse().is_ok_and(|it| all.contains_key(&it)));
+    forget_absent(round, &mut baseline, &all)?;
     let is_compared = |rule: &Rule| wanted.contains(rule) || !orphans.keeps(rule, &state.rules);
     let compared = all.into_iter().filter(|it| is_compared(it.1));
     let items = Vec::from_iter(compared.map(|(checksum, rule)| {
@@ -87,7 +90,9 @@ pub(crate) fn copy_and_count(
         }
         Named { scope, name, item: item(rule, is_wanted, is_here), value: (rule, is_wanted) }
     }));
-    for ((rule, is_wanted), verdict) in baseline.reconcile(items, |due| write(round, due))? {
+    for ((rule, is_wanted), verdict) in
+        baseline.reconcile(items, |due| write(round, due, &orphans))?
+    {
         let is_told = match verdict {
             Verdict::Write => round.purpose != Purpose::Plan,
             _ => is_wanted || (!theirs.contains(rule) && reach.concerns(rule)),
@@ -135,13 +140,13 @@ pub(crate) fn copy_for_rescue(
     }
 }
 
-/// What keeps the topic `rescued` as closed as `rule` keeps its origin. An ALLOW closes a topic that otherwise `is_open`.
-fn restriction(rule: &Rule, rescued: &str, is_open: bool) -> Option<Rule> {
+/// What keeps `topic` as closed as `rule` keeps its own topics. An ALLOW closes a topic that otherwise `is_open`.
+fn restriction(rule: &Rule, topic: &str, is_open: bool) -> Option<Rule> {
     let principal = match rule.permission {
         Permission::Deny => rule.principal.clone(),
         Permission::Allow => is_open.then(|| nobody_like(&rule.principal))?,
     };
-    Some(Rule { pattern: Pattern::Literal, name: rescued.to_owned(), principal, ..rule.clone() })
+    Some(Rule { pattern: Pattern::Literal, name: topic.to_owned(), principal, ..rule.clone() })
 }
 
 /// The topics whose rescued records a topic of this name has.
@@ -151,7 +156,7 @@ fn origins(name: &str) -> impl Iterator<Item = &str> {
 
 /// A principal that is no client.
 fn nobody_like(principal: &str) -> String {
-    format!("AtSource:{principal}")
+    format!("{NOBODY}{principal}")
 }
 
 /// Asks after the ACLs were read, because the source may have been replaced just before.
@@ -165,10 +170,40 @@ fn may_be_emptied(
         return Ok(false);
     }
     identity::check(round.remote, source)?;
-    let is_known = |it: u64| baseline.get(&(it % SCOPES).to_string(), &it.to_string()).is_some();
     let has_lost_all =
-        baseline.scopes().next().is_some() && !theirs.iter().map(checksum).any(is_known);
+        baseline.scopes().next().is_some() && !theirs.iter().any(|it| has_memo(baseline, it));
     Ok(has_lost_all && identity::lacks_switched(round.remote, source)?)
+}
+
+fn has_memo(baseline: &Baseline<'_>, rule: &Rule) -> bool {
+    let checksum = checksum(rule);
+    baseline.get(&(checksum % SCOPES).to_string(), &checksum.to_string()).is_some()
+}
+
+/// Forgets the ACLs that neither side has, which are not among `all`. A deleted copy must not bring them back.
+fn forget_absent(
+    round: &Round<'_>,
+    baseline: &mut Baseline<'_>,
+    all: &BTreeMap<u64, &Rule>,
+) -> Result<(), Fault> {
+    let known =
+        baseline.scopes().flat_map(|it| baseline.memos(it)).filter_map(|it| it.0.parse().ok());
+    let absent = set_of(known.filter(|it| !all.contains_key(it)));
+    if round.writes() {
+        revoke_saved(round.here(), &absent)?;
+    }
+    baseline.retain(|_, name| name.parse().is_ok_and(|it| all.contains_key(&it)));
+    Ok(())
+}
+
+/// Revokes the ACLs with these checksums from the topics that can be restored.
+fn revoke_saved(here: &Here, checksums: &BTreeSet<u64>) -> Result<(), Fault> {
+    if !checksums.is_empty() {
+        let is_revoked =
+            |key: &_| rule_in(key).is_some_and(|it| checksums.contains(&checksum(&it)));
+        here.catalog.undo.drop_saved(&is_revoked, false)?;
+    }
+    Ok(())
 }
 
 /// Another node may have just written ACLs, which would seem to be deleted here.
@@ -206,13 +241,33 @@ fn item(rule: &Rule, is_wanted: bool, is_here: bool) -> Item {
 }
 
 /// What allows less is written first, so that no crash leaves more rights than either state has.
-fn write(round: &Round<'_>, due: &[&(&Rule, bool)]) -> Result<Vec<Written>, Fault> {
+fn write(
+    round: &Round<'_>,
+    due: &[&(&Rule, bool)],
+    orphans: &OrphanedTopics,
+) -> Result<Vec<Written>, Fault> {
     use Permission::{Allow, Deny};
-    for (permission, adds) in [(Deny, true), (Allow, false), (Allow, true), (Deny, false)] {
+    let (here, removed) = (round.here(), set_of(due.iter().filter(|it| !it.1).map(|it| it.0)));
+    let state = here.access.state();
+    let opened = orphans.opened_by(&removed, &state.rules);
+    let closing = opened.filter_map(|(name, rule)| restriction(rule, name, true));
+    let closing = Vec::from_iter(closing.map(Change::AddRule));
+    // Where a name without ACLs is open, its new ALLOW must be there before the old one goes.
+    let adds_first = state.rules.allows_without();
+    drop(state);
+    if !closing.is_empty() {
+        here.access.copy(closing)?;
+    }
+    let revoked = set_of(removed.into_iter().map(checksum));
+    revoke_saved(here, &revoked)?;
+    for (permission, adds) in
+        [(Deny, true), (Allow, adds_first), (Allow, !adds_first), (Deny, false)]
+    {
         let change = if adds { Change::AddRule } else { Change::RemoveRule };
         let its = due.iter().filter(|it| (it.0.permission, it.1) == (permission, adds));
-        round.here().access.copy(its.map(|it| change(it.0.clone())).collect())?;
+        here.access.copy(its.map(|it| change(it.0.clone())).collect())?;
     }
+    revoke_saved(here, &revoked)?;
     let added = due.iter().filter(|it| it.1).count();
     tracing::info!(
         link = round.link.name,
@@ -305,6 +360,22 @@ impl<'a> Reach<'a> {
             }
             true => vec![idle],
         }
+    }
+
+    /// The placeholders for the `wanted` ALLOWs on topics that were deleted here, and so are not copied again.
+    fn in_place_of_deleted(
+        &self,
+        wanted: &BTreeSet<Rule>,
+        ours: &Rules,
+        baseline: &Baseline<'_>,
+    ) -> Vec<Rule> {
+        let is_deleted = |it: &&Rule| {
+            (it.resource, it.permission) == (Resource::Topic, Permission::Allow)
+                && !it.principal.starts_with(NOBODY)
+                && !ours.contains(it)
+                && has_memo(baseline, it)
+        };
+        wanted.iter().filter(is_deleted).flat_map(|it| self.placeholder(it, ours)).collect()
     }
 
     fn has_foreign_group(&self, rule: &Rule) -> bool {

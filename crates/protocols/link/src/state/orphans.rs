@@ -1,10 +1,11 @@
 //! Topics here whose topic at the source is gone, or has a successor. The source's ACLs on those names are about other records
-//! now, so they must not open these.
+//! now, so they must not open these. Where a name without ACLs is open, the same holds for the tables of deleted topics.
 
 use std::collections::BTreeSet;
 
 use thetis_access::{Pattern, Permission, Resource, Rule, Rules};
 
+use crate::fault::Fault;
 use crate::here::Here;
 use crate::source::Listing;
 
@@ -14,7 +15,7 @@ pub(super) struct OrphanedTopics {
 }
 
 impl OrphanedTopics {
-    pub(super) fn of(here: &Here, link: &str, source: &Listing) -> OrphanedTopics {
+    pub(super) fn of(here: &Here, link: &str, source: &Listing) -> Result<OrphanedTopics, Fault> {
         let copies = here.copies(link);
         let copies = copies.iter().filter(|it| source.source_of(it).is_none());
         let mut topics = Vec::from_iter(copies.map(|it| (it.name.clone(), false)));
@@ -24,7 +25,12 @@ impl OrphanedTopics {
                 topics.push((name.to_owned(), true));
             }
         }
-        OrphanedTopics { topics }
+        if here.access.state().rules.allows_without() {
+            let mut tables = here.catalog.tables.topics_with_tables()?;
+            tables.retain(|it| here.catalog.get(it).is_none() && !source.topics.contains_key(it));
+            topics.extend(tables.into_iter().map(|it| (it, false)));
+        }
+        Ok(OrphanedTopics { topics })
     }
 
     fn covered_by(&self, rule: &Rule) -> impl Iterator<Item = &(String, bool)> {
@@ -52,6 +58,19 @@ impl OrphanedTopics {
             });
             wanted.extend(parts.filter(|it| !opens(it)));
         }
+    }
+
+    /// The orphans that everybody could use without the `removed` rules, each with one of those.
+    pub(super) fn opened_by<'a>(
+        &'a self,
+        removed: &'a BTreeSet<&Rule>,
+        ours: &'a Rules,
+    ) -> impl Iterator<Item = (&'a str, &'a Rule)> {
+        self.topics.iter().filter(|_| ours.allows_without()).filter_map(|(name, _)| {
+            let about = || ours.about(Resource::Topic, name);
+            let rule = about().min().filter(|_| about().all(|it| removed.contains(it)))?;
+            Some((name.as_str(), rule))
+        })
     }
 
     /// Whether a rule stays although the source has removed it. Removing an ALLOW could lock out the users of a switched topic,

@@ -9,7 +9,7 @@ use tokio::task::block_in_place;
 use super::message::{AdminRequest, AdminResponse, AdminResult, Failure};
 use crate::error::Refused;
 use crate::front::Front;
-use crate::permissions::Scope;
+use crate::permissions::{Grants, Scope};
 
 /// Shows, grants or revokes. The permissions on `inherited` are shown with those on `scope`.
 pub(super) fn act(
@@ -38,14 +38,20 @@ pub(super) fn act(
         (&Method::DELETE, [role]) => (role, Vec::new()),
         _ => return Err(Failure::nothing()),
     };
-    let grants = map_of([((*role).to_owned(), actions)]);
-    // A deleted topic of the same name would bring them back if it is restored.
-    let changes = scope.changes(&grants)?;
+    grant(front, scope, &map_of([((*role).to_owned(), actions)]))?;
+    Ok(AdminResponse::Done)
+}
+
+/// Gives these roles exactly these actions. They lose the others also on deleted topics of that name, which a restore would bring back.
+pub(super) fn grant(front: &Front, scope: &Scope, grants: &Grants) -> Result<(), Refused> {
+    let changes = scope.changes(grants)?;
     let revoked = Vec::from_iter(changes.iter().filter_map(Change::removed_rule));
     let is_revoked = |key: &_| rule_in(key).is_some_and(|it| revoked.contains(&&it));
-    let drop_saved = || block_in_place(|| front.catalog.undo.drop_saved(&is_revoked, false));
-    drop_saved().map_err(Refused::from)?;
-    front.permissions.grant(scope, &grants)?;
-    drop_saved().map_err(Refused::from)?;
-    Ok(AdminResponse::Done)
+    let drop_saved = || match revoked.is_empty() {
+        true => Ok(()),
+        false => block_in_place(|| front.catalog.undo.drop_saved(&is_revoked, false)).map(drop),
+    };
+    drop_saved()?;
+    front.permissions.grant(scope, grants)?;
+    Ok(drop_saved()?)
 }

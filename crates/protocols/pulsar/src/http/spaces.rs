@@ -240,7 +240,7 @@ fn create_namespace(front: &Front, name: &str, said: &Value) -> AdminResult {
     all.iter().try_for_each(|(scope, grants)| scope.changes(grants).map(drop))?;
     save(front, Kind::Namespace, name, &Method::PUT, &policies::of_document(front, said)?)?;
     topics.iter().try_for_each(|topic| front.permissions.tie(topic))?;
-    all.iter().try_for_each(|(scope, grants)| front.permissions.grant(scope, grants))?;
+    all.iter().try_for_each(|(scope, grants)| permissions::grant(front, scope, grants))?;
     Ok(AdminResponse::Done)
 }
 
