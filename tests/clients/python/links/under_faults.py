@@ -55,7 +55,8 @@ def has_deleted(apache, partition, before):
     """It fails while the leader changes."""
     try:
         records.delete_records(apache, "plain", partition, before)
-    except KafkaException:
+    except KafkaException as error:
+        print(f"Apache Kafka does not delete the records before {before}: {error}")
         return False
     return True
 
