@@ -81,8 +81,11 @@ fn ledgers_follow_bookies_that_stop_hang_and_return() {
     let mut idle = Journal::open(&format!("{url}&write_quorum=2"));
     let mut of_three = Journal::open(&url);
 
-    // A bookie hangs. Reads ask another, and writes do without it.
+    // A node that waits for the end of an outage sends the bookies nothing but probes.
     let (client, entries) = (connect(&url), vec!["entry".into(); 6]);
+    eventually("an idle client finds the bookies steady", || client.is_back());
+
+    // A bookie hangs. Reads ask another, and writes do without it.
     let mut writer = create(&client, &[]);
     writer.add(&entries, &|_| true).expect("it is not fenced");
     for bookie in 0..3 {

@@ -13,9 +13,9 @@ use super::placement::Racks;
 use super::url::host_and_port;
 use super::{Error, Ledger, Purpose, racks, wire};
 
-/// The time between two looks while a bookie is missing or fails.
+/// The time between two looks. Each probes the bookies that have been quiet, or none would ever count as steady.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// While none is, only every so many looks are made.
+/// While no bookie is missing or fails, only every so many looks read the metadata.
 const CALM_LOOKS: u32 = 8;
 /// The racks are read again after so many looks, which is a multiple of that.
 const RACK_LOOKS: u32 = 40;
@@ -328,6 +328,9 @@ impl Bookies {
     }
 
     fn read_metadata(&self, look: u32) {
+        if !look.is_multiple_of(CALM_LOOKS) && self.is_calm() {
+            return;
+        }
         if let Err(error) = self.refresh() {
             tracing::debug!(%error, "the list of bookies may be out of date");
         }
@@ -359,8 +362,6 @@ fn repeat(bookies: &Weak<Bookies>, step: fn(&Bookies, u32)) {
     for look in (1..=RACK_LOOKS).cycle() {
         std::thread::sleep(LOOK_EVERY);
         let Some(bookies) = bookies.upgrade() else { return };
-        if look.is_multiple_of(CALM_LOOKS) || !bookies.is_calm() {
-            step(&bookies, look);
-        }
+        step(&bookies, look);
     }
 }
