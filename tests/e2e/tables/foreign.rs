@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use thetis_e2e::api::get;
-use thetis_e2e::builder::Listener::Admin;
+use thetis_e2e::api::{get, send_empty};
+use thetis_e2e::builder::Listener::{Admin, Pulsar, PulsarHttp};
 use thetis_e2e::driver::Driver;
 use thetis_e2e::server::{Server, Stop, free_address, run};
 use thetis_e2e::wait::eventually;
@@ -79,6 +79,38 @@ fn a_node_logs_in_and_goes_on_after_the_upkeep_of_others() {
     produce(&api, "orders");
     reader.wait_for(&source, 1);
     assert_eq!(get(server.admin(), "/iceberg/v1/config").0, 404);
+}
+
+#[test]
+#[ignore = "ci: tables, iceberg"]
+fn deleting_a_namespace_opens_no_table() {
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    let catalog = RestCatalog::start(directory.path(), None);
+    let flags = [
+        &format!("--table-catalog=http://{}", catalog.address),
+        "--access-enforce-acls=true",
+        "--access-allow-without-acls=true",
+        "--access-super-users=User:ANONYMOUS",
+    ];
+    let mut server = Server::builder().listen(&[Admin, Pulsar, PulsarHttp]).flags(flags).start();
+    let namespace = "/admin/v2/namespaces/public/fees";
+    assert_eq!(send_empty(server.pulsar_http(), "PUT", namespace).0, 204);
+    let mut grant = run("acl");
+    grant.args("add --user hr --operation read --prefixed --topic public/fees/".split(' '));
+    assert!(grant.args(["--admin", server.admin()]).status().expect("it runs").success());
+    let api = server.api();
+    for name in ["kept", "dropped"] {
+        let path = format!("public%2Ffees%2F{name}");
+        create(&api, &format!("public/fees/{name}"));
+        produce(&api, &path);
+        api.ok("DELETE", &format!("/topics/{path}"), None);
+        api.ok("DELETE", &format!("/tables/{path}?dry_run={}", name == "kept"), None);
+    }
+
+    server.restart(Stop::Kill);
+    assert_eq!(send_empty(server.pulsar_http(), "DELETE", namespace).0, 204);
+    let acls = server.api().get("/acls")["items"].to_string();
+    assert!(acls.contains("public/fees/kept") && !acls.contains("dropped"), "{acls}");
 }
 
 #[test]

@@ -1,11 +1,12 @@
-//! How far the tables of topics have come, for retention and compaction, which wait for them. Nothing is stored here: until
-//! the table service has read a table, all records count as missing from it. Also lets a table finish before its topic goes.
+//! Which topics have tables, and how far those have come, for retention and compaction, which wait for them. Progress is not
+//! stored here: until the table service has read a table, all records count as missing from it. Also lets a table finish
+//! before its topic goes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock, Weak};
 
 use serde::{Deserialize, Serialize};
-use thetis_meta::{Table, keyspace};
+use thetis_meta::{Table, Write, keyspace, write_all};
 use thetis_stream::Stream;
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, StreamId};
@@ -34,6 +35,7 @@ struct TableOfTopic {
 }
 
 const TABLES: Table<TableOfTopic, CatalogError> = Table::json(&keyspace::ICEBERG_TABLES);
+const EXTERNAL: Table<TableOfTopic, CatalogError> = Table::json(&keyspace::EXTERNAL_TABLES);
 
 component! {
     /// Which records the tables of topics still need.
@@ -61,13 +63,38 @@ impl TableProgress {
         Ok(is_set || self.topics_with_tables()?.contains(&topic.name))
     }
 
-    /// The names of the topics, also deleted ones, that have a table in the built-in catalog. Blocks.
+    /// The names of the topics, also deleted ones, that have a table. Blocks.
     ///
     /// # Errors
     /// Metadata failed.
     pub fn topics_with_tables(&self) -> Result<Vec<String>, CatalogError> {
-        let rows = TABLES.scan(&*self.registry.environment().meta, TABLES.key());
+        let meta = &*self.registry.environment().meta;
+        let rows = TABLES.scan(meta, TABLES.key()).chain(EXTERNAL.scan(meta, EXTERNAL.key()));
         rows.map(|row| Ok(row?.record.topic)).collect()
+    }
+
+    /// Notes that `topic` may have a table in an external catalog, which a deletion cannot wait to ask. Blocks.
+    ///
+    /// # Errors
+    /// Metadata failed; call again.
+    pub fn note_external(&self, topic: &str) -> Result<(), CatalogError> {
+        let (meta, key) = (&*self.registry.environment().meta, EXTERNAL.key().text(topic));
+        if EXTERNAL.get_if_readable(meta, &key)?.is_none() {
+            EXTERNAL.store(meta, key, &TableOfTopic { topic: topic.to_owned() })?;
+        }
+        Ok(())
+    }
+
+    /// Takes that back, because the table is gone, unless the topic is about to get a new one. Blocks.
+    ///
+    /// # Errors
+    /// Metadata failed; call again.
+    pub fn forget_external(&self, topic: &str) -> Result<(), CatalogError> {
+        let (meta, key) = (&*self.registry.environment().meta, EXTERNAL.key().text(topic));
+        if self.registry.get(topic).is_none_or(|it| !it.has_table()) && meta.get(&key)?.is_some() {
+            write_all(meta, vec![Write::delete(key)])?;
+        }
+        Ok(())
     }
 
     /// Call it before these topics are deleted. Afterwards their schemas and transactions are gone.

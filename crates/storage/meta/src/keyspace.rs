@@ -100,9 +100,10 @@ declare! {
     PULSAR_SEQUENCES = table(&["pulsar", "sequences"], 0x0a05, Background);
     PULSAR_READERS = table(&["pulsar", "readers"], 0x0a06, Never);
 
-    // Iceberg's built-in catalog.
+    // Iceberg's built-in catalog, and the topics that have a table in an external one.
     ICEBERG = prefix(&["iceberg"], WritesWait);
     ICEBERG_TABLES = table(&["table"], 0x0e01, WithParent).under(&ICEBERG);
+    EXTERNAL_TABLES = table(&["external"], 0x0e02, WithParent).under(&ICEBERG);
 
     // Links. Each node keeps all of `link` in memory, so their state is apart. A bucket gets no passwords.
     LINKS = prefix(&["link"], WritesWait).checksum(8, "links");

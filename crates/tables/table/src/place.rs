@@ -16,6 +16,7 @@ pub struct Place {
     directory: Option<PathBuf>,
     namespace: String,
     table_name: fn(&str) -> String,
+    pub(crate) is_external: bool,
     is_shared: AtomicBool,
     pub(crate) context: OnceLock<Arc<Context>>,
 }
@@ -32,15 +33,16 @@ impl Place {
             directory,
             namespace,
             table_name: thetis_iceberg::table_name,
+            is_external: false,
             is_shared: AtomicBool::new(false),
             context: OnceLock::new(),
         }
     }
 
-    /// For a catalog that has its own rule for the name of a topic's table.
+    /// For an external catalog, which may have its own rule for the name of a topic's table.
     #[must_use]
-    pub fn with_table_names(self, table_name: fn(&str) -> String) -> Place {
-        Place { table_name, ..self }
+    pub fn external(self, table_name: fn(&str) -> String) -> Place {
+        Place { table_name, is_external: true, ..self }
     }
 
     /// The name of a topic's table, with its namespace.

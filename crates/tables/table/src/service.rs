@@ -191,6 +191,10 @@ impl Tables {
                     *appender = None;
                     return Ok(Step::Done);
                 }
+                if appender.is_none() && self.place.is_external {
+                    let noted = self.topics.catalog.tables.note_external(&topic.name);
+                    noted.map_err(Error::unavailable)?;
+                }
                 let source = TopicSource { topics: &self.topics, topic: &topic, spans: &spans };
                 appender.get_or_insert_with(|| Appender::new(context, &topic.name)).step(&source)
             });
@@ -254,6 +258,12 @@ impl Tables {
                 "a step has panicked; this is a bug, and the log has the details",
             ))
         })
+    }
+
+    fn forget_external(&self, topic: &str) {
+        if let Err(error) = self.topics.catalog.tables.forget_external(topic) {
+            tracing::warn!(topic, %error, "some metadata of the dropped table stays");
+        }
     }
 
     /// Adds the counters of all tables together.
@@ -322,6 +332,10 @@ impl thetis_report::Tables for Tables {
         let warehouse = self.warehouse().map_err(Failure::unavailable)?;
         let absent = || Failure::NotFound(format!("topic {name:?} has no table"));
         let table = warehouse.load(name);
+        // Another program may have dropped it.
+        if matches!(table, Ok(None) | Err(Taken(_))) && !how.is_dry_run {
+            self.forget_external(name);
+        }
         let location = match &table {
             Ok(None) if how.purges => None,
             Ok(None) => {
@@ -352,6 +366,7 @@ impl thetis_report::Tables for Tables {
         }
         if !how.is_dry_run {
             tracing::info!(topic = name, location, purged_files, "the table is dropped");
+            self.forget_external(name);
             if let Err(error) = self.topics.compactor.forget_table(name) {
                 tracing::warn!(topic = name, %error, "some metadata of the dropped table stays");
             }

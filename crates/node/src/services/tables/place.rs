@@ -6,7 +6,7 @@ use std::sync::Arc;
 use thetis::SystemClock;
 use thetis_catalog::config::TABLE;
 use thetis_catalog::{Catalog, Environment};
-use thetis_iceberg::{RestOptions, Storage, Warehouse, table_name};
+use thetis_iceberg::{RestOptions, Storage, Warehouse};
 use thetis_table::Place;
 use thetis_types::clock::Clock;
 
@@ -50,13 +50,16 @@ pub(super) fn open(
         Some(TableLocation::Bucket(_)) | None => None,
     };
     let environment = catalog.environment().clone();
-    let names = foreign.as_ref().map_or(table_name as fn(&str) -> String, RestOptions::table_names);
+    let names = foreign.as_ref().map(RestOptions::table_names);
     let foreign = foreign.filter(|_| has_place);
     let calendar: Arc<dyn Clock> = Arc::new(TableCalendar::new(catalog));
     let open =
         move || warehouse(location.as_ref(), foreign.clone(), &environment, calendar.clone());
-    Ok(Place::new(settings.table_catalog_namespace.clone(), directory, open)
-        .with_table_names(names))
+    let place = Place::new(settings.table_catalog_namespace.clone(), directory, open);
+    Ok(match names {
+        Some(names) => place.external(names),
+        None => place,
+    })
 }
 
 fn warehouse(
