@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thetis_meta::Condition;
+use thetis_meta::{Condition, keys_under, keyspace};
 
 use crate::config::{
     CLEANUP_POLICY, LINK, PARTITIONED, RETENTION_BYTES, RETENTION_MS, SCHEMA_SHARED,
@@ -94,6 +94,14 @@ impl Topic {
 }
 
 impl Catalog {
+    /// Whether the cluster has a link, which may make a copy at any moment. Blocks.
+    ///
+    /// # Errors
+    /// Metadata failed.
+    pub fn has_links(&self) -> Result<bool, CatalogError> {
+        Ok(!keys_under(&*self.environment().meta, keyspace::LINK_DEFINITIONS.key())?.is_empty())
+    }
+
     /// [`Catalog::create_all`] for topics with an [`Origin::setting`].
     pub fn create_copies(&self, specs: Vec<TopicSpec>) -> Vec<Result<Arc<Topic>, CatalogError>> {
         self.create_placed(specs, CreateOptions::SPREAD)

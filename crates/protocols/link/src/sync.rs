@@ -49,7 +49,7 @@ pub(crate) const GROUPS: Part = ("the offsets of groups", groups::copy);
 pub(crate) const SUBSCRIPTIONS: Part = ("subscriptions", subscriptions::copy);
 const HOLDS: Part = ("its position to the source", holds::renew);
 
-/// What one node copies for the cluster. ACLs are first, so that a new topic is not readable without those that deny.
+/// What one node copies for the cluster.
 pub(crate) const OF_CLUSTER: &[Part] = &[ACLS, TOPICS, HOLDS, SCHEMAS, GROUPS];
 /// Schemas have a job of their own, because a registry can take minutes.
 pub(crate) const QUICK: &[Part] = &[ACLS, TOPICS, HOLDS, GROUPS, SUBSCRIPTIONS];

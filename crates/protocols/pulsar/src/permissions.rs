@@ -21,6 +21,9 @@ use crate::policies::{Kind, Policies, PolicyStore};
 /// The role of clients that do not authenticate.
 const ANONYMOUS_ROLE: &str = "anonymous";
 
+/// A principal that is no client. Its ALLOW only keeps names closed.
+const NOBODY: &str = "Nobody:deleted";
+
 /// The one action on a tenant.
 pub(crate) const ADMINISTER: &str = "administer";
 
@@ -176,7 +179,8 @@ impl Permissions {
     }
 
     /// Revokes the permissions on a tenant or namespace that is being deleted. A table that everybody could use otherwise keeps
-    /// them, under its topic's name.
+    /// them, under its topic's name. The names of the copies that a link may be making again are not known, so there the
+    /// whole prefix stays closed.
     pub(crate) fn revoke_all(&self, scope: &Scope, catalog: &Catalog) -> Result<(), Refused> {
         let roles = self.grants(scope)?.into_keys();
         let revocations = scope.changes(&map_of(roles.map(|role| (role, Vec::new()))))?;
@@ -196,6 +200,10 @@ impl Permissions {
                     };
                     passed_on.extend(rules.into_iter().map(literal).map(Change::AddRule));
                 }
+            }
+            let mut rules = state.rules.about(Resource::Topic, &scope.name);
+            if rules.all(|it| revoked.contains(it)) && block_in_place(|| catalog.has_links())? {
+                passed_on.push(Change::AddRule(scope.rule(NOBODY, Operation::Describe)));
             }
         }
         drop(state);

@@ -68,6 +68,17 @@ def run(sites):
     allow("copier", "describe", "--group", "readers", "--cluster")
     west.link("alter", "up", "--acls", "on", *admin)
 
+    # A new copy waits for its ACLs.
+    allow("copier", "describe", "--cluster", act="delete")
+    allow("copier", "read,describe-configs", "--topic", "wages")
+    east.thetis("topic", "create", "wages", *over_tls)
+    west.link("alter", "up", "--topics", "orders,wages", *admin)
+    west.refuses("lacks the right Describe", "link", "sync", "up", *admin)
+    assert "wages" not in west.thetis("topic", "list", *admin)
+    eventually("the wait is shown", lambda: "waits for its ACLs" in str(west.link("status", "up", *admin)), True)
+    allow("copier", "describe", "--cluster")
+    eventually("it is copied", lambda: "wages" in west.thetis("topic", "list", *admin), True)
+
     # A successor's ACLs do not open the copy of its predecessor.
     allow("alice", "write", "--topic", "orders", "--deny")
     eventually("the DENY is copied", acls, ["billing", "orders"])

@@ -45,6 +45,18 @@ def a_copy_outlives_the_namespace_of_its_source(sites):
     eventually("a placeholder closes it", lambda: "AtSource:User:hr" in principals(west, "shop/eu/sales"))
 
 
+def a_copy_outlives_its_own_namespace(sites):
+    east, west = sites.east, sites.west
+    pulsar_admin(east, "PUT", "namespaces/shop/us")
+    copy_granted(sites, "shop/us/sales", "namespaces/shop/us", "hr")
+    # The pause stands for the time until the link's next round.
+    west.link("pause", "up")
+    west.thetis("topic", "delete", "shop/us/sales")
+    pulsar_admin(west, "DELETE", "namespaces/shop/us")
+    assert principals(west, "shop/us/sales") == {"Nobody:deleted"}
+    west.link("resume", "up")
+
+
 def a_table_outlives_its_copy(sites):
     east, west = sites.east, sites.west
     copy_granted(sites, "public/default/rows", "persistent/public/default/rows", "hr")
@@ -74,5 +86,6 @@ def run(sites):
     sites.west.link("create", "up", "--source", sites.east.bootstrap)
     a_new_copy_is_closed(sites)
     a_copy_outlives_the_namespace_of_its_source(sites)
+    a_copy_outlives_its_own_namespace(sites)
     a_table_outlives_its_copy(sites)
     a_restored_copy_lacks_what_the_source_has_revoked(sites)

@@ -12,7 +12,8 @@ use thetis_kafka::{SITE, Site};
 use thetis_types::{ColdSort, set_of};
 
 use super::policies::{self, Spaces};
-use super::{Purpose, Round, settings, uncopied};
+use super::{Purpose, Round, acls, settings, uncopied};
+use crate::baseline::Overtaken;
 use crate::choice;
 use crate::fault::Fault;
 use crate::records::RESCUED;
@@ -86,6 +87,7 @@ impl Survey {
         let new = set_of(of_pulsar.clone().filter(|it| it.is_new()).map(|it| &it.spec.name[..]));
         let names = [set_of(of_pulsar.map(|it| &it.spec.name[..])), new];
         outcome.differences = uncopied::differences(round, source, &survey.listing, names)?;
+        survey.copy_acls_first(round, source)?;
         let _writing = round.lock()?;
         let mut own_spaces = Spaces::new();
         if let Some(site) = here.catalog.hooks.site_state() {
@@ -95,6 +97,25 @@ impl Survey {
         outcome.differences.extend(survey.apply(round, &own_spaces).sentences("topic"));
         outcome.notes.extend(survey.notes.sentences("topic"));
         Ok((survey, outcome))
+    }
+
+    /// A new copy must not exist before its ACLs, and their own round may be late, or fail. Without them it waits.
+    fn copy_acls_first(&mut self, round: &Round<'_>, source: &mut Source) -> Result<(), Fault> {
+        let is_guarded = round.remote.definition.copies_acls && round.here().access.obeys_rules();
+        if !(round.writes() && is_guarded && self.chosen.iter().any(Chosen::is_new)) {
+            return Ok(());
+        }
+        match acls::copy(round, source) {
+            Ok(_) => {}
+            Err(fault) if fault.is::<Overtaken>() => return Err(fault),
+            Err(fault) => {
+                for new in self.chosen.extract_if(.., |it| it.is_new()) {
+                    self.problems
+                        .add(&new.spec.name, format_args!("it waits for its ACLs: {fault}"));
+                }
+            }
+        }
+        Ok(())
     }
 
     fn of(remote: &Remote, source: &mut Source) -> Result<Survey, Fault> {
