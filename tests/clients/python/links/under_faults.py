@@ -9,6 +9,7 @@ from functools import partial
 import kafka
 from confluent_kafka import KafkaException, Producer
 
+from programs.kafka import Kafka
 from programs.waiting import PATIENCE_S, eventually
 
 from . import records
@@ -52,9 +53,9 @@ def reassign(apache, turn):
 
 
 def has_deleted(apache, partition, before):
-    """It fails while the leader changes."""
+    """It fails while the leader changes. The client is new, because an old one may ask the former leader for minutes."""
     try:
-        records.delete_records(apache, "plain", partition, before)
+        records.delete_records(Kafka(apache.bootstrap), "plain", partition, before)
     except KafkaException as error:
         print(f"Apache Kafka does not delete the records before {before}: {error}")
         return False
