@@ -79,6 +79,13 @@ fn a_node_logs_in_and_goes_on_after_the_upkeep_of_others() {
     produce(&api, "orders");
     reader.wait_for(&source, 1);
     assert_eq!(get(server.admin(), "/iceberg/v1/config").0, 404);
+
+    // This catalog deletes the directory with the table.
+    for (purges, count) in [(false, 2), (true, 3)] {
+        api.ok("DELETE", &format!("/tables/orders?purge={purges}"), None);
+        produce(&api, "orders");
+        reader.wait_for(&source, count);
+    }
 }
 
 #[test]

@@ -96,6 +96,8 @@ impl Warehouse {
             Vec::from_iter(table.filter(|it| !is_noted(it)).map(Remains::of).transpose()?);
         let name = (self.0.table_name)(topic);
         let is_removed = !is_dry_run && self.0.catalog.remove(&name, topic, true)?;
+        // Some catalogs delete the directory with the table.
+        all.retain(|it| !(is_removed && it.folder.is_missing_directory()));
         all.extend(self.0.catalog.dropped(&name, topic)?);
         let purge = |it: &Remains| if is_dry_run { Ok(it.names()?.len()) } else { it.delete() };
         let files = all.iter().map(purge).sum::<Result<usize, Error>>()?;

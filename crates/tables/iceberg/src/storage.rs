@@ -181,6 +181,12 @@ impl Folder {
         self.read(path, 0..size)
     }
 
+    /// Whether it is a directory that does not exist.
+    pub(crate) fn is_missing_directory(&self) -> bool {
+        let (scheme, _, path) = parts(&self.url);
+        scheme == "file" && matches!(Path::new("/").join(path).try_exists(), Ok(false))
+    }
+
     /// S3 Tables refuses to list or delete files. It deletes unreferenced files itself.
     pub(crate) fn is_swept_by_store(&self) -> bool {
         matches!(parts(&self.url), ("s3", bucket, _) if bucket.ends_with(TABLE_BUCKET_SUFFIX))

@@ -22,7 +22,7 @@ const STORES_MAX: usize = 64;
 pub(super) struct Locations {
     client: Arc<Client>,
     buckets: Arc<TableBuckets>,
-    /// By the URL of the store, with the table's UUID if its credentials are for that alone.
+    /// By the URL of the store, with the table's UUID if it is for that alone.
     open: Mutex<BTreeMap<String, Arc<dyn ObjectStore>>>,
 }
 
@@ -44,7 +44,9 @@ impl Locations {
         let (scheme, bucket, key) = parts(location);
         if scheme == "file" {
             let open = || open_directory(&Path::new("/").join(key), &self.client.clock);
-            return Ok(Folder::whole(self.cached(location, open)?, location));
+            // A catalog may delete the directory with its table, which the old store takes for a lost file system.
+            let store = self.cached(&format!("{location} {}", table.table_uuid), open)?;
+            return Ok(Folder::whole(store, location));
         }
         let options = &self.client.options;
         let address = address(options.bucket.as_deref(), location).ok_or_else(unusable)?;
