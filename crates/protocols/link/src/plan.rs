@@ -103,7 +103,7 @@ fn check_rights(remote: &Remote, source: &mut Source, survey: &mut Survey) -> Re
             ErrorCode::TopicAuthorizationFailed => {
                 "the link's user lacks the rights Read and DescribeConfigs at the source"
             }
-            ErrorCode::UnknownTopicOrPartition | ErrorCode::InvalidTopicException => {
+            ErrorCode::UnknownTopicOrPartition => {
                 "the source has no such topic; check its name, or end the name with * to wait for it"
             }
             _ if lacks(topic.topic_authorized_operations, Operation::Read) => {

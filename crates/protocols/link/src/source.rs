@@ -96,6 +96,7 @@ impl Source {
         let response = self.client.ask_metadata(&request)?;
         let topics = response.topics.into_iter().filter_map(|mut topic| {
             topic.partitions.cold_sort_by_key(|it| it.partition_index);
+            topic.error_code = as_unknown(topic.error_code);
             Some((topic.name.clone()?, topic))
         });
         Ok(Listing { cluster_id: response.cluster_id, topics: map_of(topics) })
@@ -129,9 +130,22 @@ impl Source {
                 Some(node) => self.client.ask_node(node, &request, i16::MAX, Duration::ZERO),
                 None => self.client.ask(&request),
             };
-            response?.results.into_iter().try_for_each(&mut visit)?;
+            for result in response?.results {
+                visit(DescribeConfigsResult {
+                    error_code: as_unknown(result.error_code),
+                    ..result
+                })?;
+            }
         }
         Ok(())
+    }
+}
+
+/// A name that only Pulsar allows is invalid to Kafka's protocol while no topic has it.
+fn as_unknown(code: ErrorCode) -> ErrorCode {
+    match code {
+        ErrorCode::InvalidTopicException => ErrorCode::UnknownTopicOrPartition,
+        other => other,
     }
 }
 

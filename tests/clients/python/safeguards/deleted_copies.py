@@ -43,6 +43,7 @@ def a_copy_outlives_the_namespace_of_its_source(sites):
     east.thetis("topic", "delete", "shop/eu/sales")
     pulsar_admin(east, "DELETE", "namespaces/shop/eu")
     eventually("a placeholder closes it", lambda: "AtSource:User:hr" in principals(west, "shop/eu/sales"))
+    eventually("the copy has stopped", lambda: west.topics("up")["shop/eu/sales"]["state"], "stopped")
 
 
 def a_copy_outlives_its_own_namespace(sites):
@@ -55,6 +56,7 @@ def a_copy_outlives_its_own_namespace(sites):
     pulsar_admin(west, "DELETE", "namespaces/shop/us")
     assert principals(west, "shop/us/sales") == {"Nobody:deleted"}
     west.link("resume", "up")
+    assert "Nobody:deleted" not in str(west.link("sync", "up"))
 
 
 def a_table_outlives_its_copy(sites):

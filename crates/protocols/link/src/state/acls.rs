@@ -95,7 +95,9 @@ pub(crate) fn copy_and_count(
     {
         let is_told = match verdict {
             Verdict::Write => round.purpose != Purpose::Plan,
-            _ => is_wanted || (!theirs.contains(rule) && reach.concerns(rule)),
+            _ => {
+                is_wanted || (!theirs.contains(rule) && reach.concerns(rule) && !only_closes(rule))
+            }
         };
         if is_told {
             differences.add(&format!("({rule})"), how_it_differs(verdict, is_wanted));
@@ -157,6 +159,15 @@ fn origins(name: &str) -> impl Iterator<Item = &str> {
 /// A principal that is no client.
 fn nobody_like(principal: &str) -> String {
     format!("{NOBODY}{principal}")
+}
+
+/// Whether it is an ALLOW for no client. Deleting it would give rights, instead of revoking any.
+fn only_closes(rule: &Rule) -> bool {
+    rule.permission == Permission::Allow && !names_clients(rule)
+}
+
+fn names_clients(rule: &Rule) -> bool {
+    rule.principal.starts_with("User:") || group_in(&rule.principal).is_some()
 }
 
 /// Asks after the ACLs were read, because the source may have been replaced just before.
@@ -384,8 +395,7 @@ impl<'a> Reach<'a> {
 
     /// Whether a rule may miss clients here that it is about at the source.
     fn is_idle(&self, rule: &Rule) -> bool {
-        let is_known = rule.principal.starts_with("User:") || group_in(&rule.principal).is_some();
-        !is_known || self.has_foreign_group(rule) || rule.host.contains('/')
+        !names_clients(rule) || self.has_foreign_group(rule) || rule.host.contains('/')
     }
 
     /// Whether a rule is about the link's topics, also future ones, or about what their clients need.
