@@ -18,6 +18,15 @@ OF_A_RESTART = {
 OF_A_STALL = {"appends_waiting", "disk_hanging", "disk_full", "storage_stopped", "node_unfit"}
 
 
+def is_of_a_departure(node, fault):
+    """A link rightly reports a visitor's topic from its deletion at the source until that of its copy."""
+    if fault["code"] != "link_degraded":
+        return False
+    # Only this route has the whole messages.
+    messages = [it["message"] for it in node.api("GET", "health")["problems"] if it["code"] == fault["code"]]
+    return all("visitor-" in it and "the source has no such topic any more" in it for it in messages)
+
+
 class Oracle:
     def __init__(self, sites):
         self.sites, self.codes, self.failures = sites, Counter(), {}
@@ -47,6 +56,7 @@ class Oracle:
         before = self.expected
         try:
             faults = [it for it in node.problems() if it["severity"] != "warning"]
+            faults = [it for it in faults if not is_of_a_departure(node, it)]
         except Unavailable:
             return set()
         for fault in faults:
