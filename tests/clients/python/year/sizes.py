@@ -24,8 +24,6 @@ TERM_LIST_BYTES = 4000
 BITMAP_KEYS_PER_QUARTER = 2
 # After a burst, redb shrinks its file only while half of it is free. The content is measured as keys and bytes.
 METADATA_FILE_SLACK_KIB = 512
-# The allocator keeps free memory between what is in use, and a stack keeps its deepest page. Both level off only slowly.
-MEMORY_SLACK_KIB = 2560
 
 
 def of_process(node, file, field):
@@ -122,8 +120,7 @@ class Sizes:
             # Other programs can double the CPU time of a start, but never lower it.
             last = min(it[""] for it in quarters[3]) if "CPU" in name else totals[3]
             # A size can fall for a quarter, as when clients happen to use other nodes.
-            slack = MEMORY_SLACK_KIB if name == "east: memory, KiB" else 0
-            row(name, totals, has_grown := last > GROWTH_MAX * max(totals[:2]) + slack)
+            row(name, totals, has_grown := last > GROWTH_MAX * max(totals[:2]))
             grown += [name] * has_grown
             for part in sorted({part for samples in quarters for it in samples for part in it if part}):
                 values = [[it.get(part, 0) for it in samples] for samples in quarters]
