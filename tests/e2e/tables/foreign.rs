@@ -93,8 +93,9 @@ fn a_node_logs_in_and_goes_on_after_the_upkeep_of_others() {
 fn deleting_a_namespace_opens_no_table() {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let catalog = RestCatalog::start(directory.path(), None);
+    let address = format!("--table-catalog=http://{}", catalog.address);
     let flags = [
-        &format!("--table-catalog=http://{}", catalog.address),
+        &address,
         "--access-enforce-acls=true",
         "--access-allow-without-acls=true",
         "--access-super-users=User:ANONYMOUS",
@@ -114,6 +115,19 @@ fn deleting_a_namespace_opens_no_table() {
         api.ok("DELETE", &format!("/tables/{path}?dry_run={}", name == "kept"), None);
     }
 
+    // That another catalog has no such table says nothing of this one.
+    let elsewhere = "--table-catalog-namespace=elsewhere";
+    server.add_flags([elsewhere]);
+    let drop_elsewhere = |server: &mut Server| {
+        server.restart(Stop::Kill);
+        assert_eq!(server.api().send("DELETE", "/tables/public%2Ffees%2Fkept", None).0, 404);
+    };
+    drop_elsewhere(&mut server);
+    server.remove_flag(elsewhere);
+    server.remove_flag(&address);
+    drop_elsewhere(&mut server);
+
+    server.add_flags([&address]);
     server.restart(Stop::Kill);
     assert_eq!(send_empty(server.pulsar_http(), "DELETE", namespace).0, 204);
     let acls = server.api().get("/acls")["items"].to_string();

@@ -73,24 +73,27 @@ impl TableProgress {
         rows.map(|row| Ok(row?.record.topic)).collect()
     }
 
-    /// Notes that `topic` may have a table in an external catalog, which a deletion cannot wait to ask. Blocks.
+    /// Notes that `topic` may have a table in the external `catalog`, which a deletion cannot wait to ask. Blocks.
     ///
     /// # Errors
     /// Metadata failed; call again.
-    pub fn note_external(&self, topic: &str) -> Result<(), CatalogError> {
-        let (meta, key) = (&*self.registry.environment().meta, EXTERNAL.key().text(topic));
+    pub fn note_external(&self, topic: &str, catalog: &str) -> Result<(), CatalogError> {
+        let meta = &*self.registry.environment().meta;
+        let key = EXTERNAL.key().text(topic).text(catalog);
         if EXTERNAL.get_if_readable(meta, &key)?.is_none() {
             EXTERNAL.store(meta, key, &TableOfTopic { topic: topic.to_owned() })?;
         }
         Ok(())
     }
 
-    /// Takes that back, because the table is gone, unless the topic is about to get a new one. Blocks.
+    /// Takes that back, because the table is gone, unless the topic is about to get a new one. A table in another catalog
+    /// stays noted. Blocks.
     ///
     /// # Errors
     /// Metadata failed; call again.
-    pub fn forget_external(&self, topic: &str) -> Result<(), CatalogError> {
-        let (meta, key) = (&*self.registry.environment().meta, EXTERNAL.key().text(topic));
+    pub fn forget_external(&self, topic: &str, catalog: &str) -> Result<(), CatalogError> {
+        let meta = &*self.registry.environment().meta;
+        let key = EXTERNAL.key().text(topic).text(catalog);
         if self.registry.get(topic).is_none_or(|it| !it.has_table()) && meta.get(&key)?.is_some() {
             write_all(meta, vec![Write::delete(key)])?;
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use thetis_catalog::Catalog;
-use thetis_iceberg::Warehouse;
+use thetis_iceberg::{RestOptions, Warehouse};
 
 use crate::{Context, Error, Settings};
 
@@ -16,7 +16,8 @@ pub struct Place {
     directory: Option<PathBuf>,
     namespace: String,
     table_name: fn(&str) -> String,
-    pub(crate) is_external: bool,
+    /// What tells an external catalog from others; `None` for the built-in one.
+    pub(crate) external: Option<String>,
     is_shared: AtomicBool,
     pub(crate) context: OnceLock<Arc<Context>>,
 }
@@ -33,7 +34,7 @@ impl Place {
             directory,
             namespace,
             table_name: thetis_iceberg::table_name,
-            is_external: false,
+            external: None,
             is_shared: AtomicBool::new(false),
             context: OnceLock::new(),
         }
@@ -41,8 +42,10 @@ impl Place {
 
     /// For an external catalog, which may have its own rule for the name of a topic's table.
     #[must_use]
-    pub fn external(self, table_name: fn(&str) -> String) -> Place {
-        Place { table_name, is_external: true, ..self }
+    pub fn external(self, options: &RestOptions) -> Place {
+        let RestOptions { url, warehouse, namespace, .. } = options;
+        let catalog = format!("{url} {} {namespace}", warehouse.as_deref().unwrap_or_default());
+        Place { table_name: options.table_names(), external: Some(catalog), ..self }
     }
 
     /// The name of a topic's table, with its namespace.

@@ -191,8 +191,8 @@ impl Tables {
                     *appender = None;
                     return Ok(Step::Done);
                 }
-                if appender.is_none() && self.place.is_external {
-                    let noted = self.topics.catalog.tables.note_external(&topic.name);
+                if let (None, Some(catalog)) = (&appender, &self.place.external) {
+                    let noted = self.topics.catalog.tables.note_external(&topic.name, catalog);
                     noted.map_err(Error::unavailable)?;
                 }
                 let source = TopicSource { topics: &self.topics, topic: &topic, spans: &spans };
@@ -261,7 +261,8 @@ impl Tables {
     }
 
     fn forget_external(&self, topic: &str) {
-        if let Err(error) = self.topics.catalog.tables.forget_external(topic) {
+        let Some(catalog) = &self.place.external else { return };
+        if let Err(error) = self.topics.catalog.tables.forget_external(topic, catalog) {
             tracing::warn!(topic, %error, "some metadata of the dropped table stays");
         }
     }

@@ -50,14 +50,12 @@ pub(super) fn open(
         Some(TableLocation::Bucket(_)) | None => None,
     };
     let environment = catalog.environment().clone();
-    let names = foreign.as_ref().map(RestOptions::table_names);
-    let foreign = foreign.filter(|_| has_place);
+    let usable = foreign.clone().filter(|_| has_place);
     let calendar: Arc<dyn Clock> = Arc::new(TableCalendar::new(catalog));
-    let open =
-        move || warehouse(location.as_ref(), foreign.clone(), &environment, calendar.clone());
+    let open = move || warehouse(location.as_ref(), usable.clone(), &environment, calendar.clone());
     let place = Place::new(settings.table_catalog_namespace.clone(), directory, open);
-    Ok(match names {
-        Some(names) => place.external(names),
+    Ok(match &foreign {
+        Some(options) => place.external(options),
         None => place,
     })
 }
