@@ -27,7 +27,9 @@ impl Driver {
     pub fn python(script: &str, arguments: &[&str]) -> Driver {
         let python = tool("python/bin/python", "THETIS_E2E_PYTHON");
         let mut command = Command::new(python);
-        command.arg("-u").arg(repository().join("tests/clients/python").join(script));
+        // Without the handler, a crash in a native client leaves no trace.
+        command.args(["-u", "-X", "faulthandler"]);
+        command.arg(repository().join("tests/clients/python").join(script));
         Driver::spawn(command.args(arguments))
     }
 
@@ -167,7 +169,8 @@ impl Driver {
         let _ignored = self.stderr.rewind();
         let _ignored = self.stderr.read_to_string(&mut stderr);
         let last = self.seen[self.seen.len().saturating_sub(30)..].join("\n");
-        panic!("{} {what}\n--- its output\n{last}\n--- its errors\n{stderr}", self.command);
+        // The errors come first, because the summary of a run repeats only the first lines.
+        panic!("{} {what}\n--- its errors\n{stderr}\n--- its output\n{last}", self.command);
     }
 }
 

@@ -33,8 +33,8 @@ const SKIPPED: &str = "SKIPPED";
 /// The last lines of a failed test's output that are printed. Its log has all.
 const FAILURE_LINES_SHOWN: usize = 200;
 /// The lines that are printed again at the end of the run, and how many of them follow the first panic.
-const CAUSE_LINES: usize = 16;
-const CAUSE_LINES_AFTER_PANIC: usize = 4;
+const CAUSE_LINES: usize = 28;
+const CAUSE_LINES_AFTER_PANIC: usize = 20;
 
 /// A test that some stage runs.
 #[derive(Debug)]
