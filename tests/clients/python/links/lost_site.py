@@ -10,7 +10,6 @@ from confluent_kafka import Producer
 from pulsar.schema import AvroSchema, Integer, Record
 
 import pulsar_wire
-from programs.kafka import Kafka
 from programs.waiting import PATIENCE_S, eventually, same
 
 from . import records
@@ -152,7 +151,9 @@ def run(sites):
     # The transaction that the failover has aborted is committed at the first site.
     east.order("start")
     split.commit_transaction(PATIENCE_S)
-    kafka = Kafka(east.bootstrap)
+    # `orders` will be created again, which a producer of librdkafka does not support, and can crash at (its issue 5093).
+    del split, east.kafka
+    kafka = east.kafka
     west.link("alter", "from-east", "--rate", "0")
     manual.run("link rescue")
     west.await_copy("from-east", {"orders.rescued": records.ends(kafka, "orders")["orders"]})

@@ -38,6 +38,8 @@ class Site:
     def __init__(self, name, nodes, program):
         self.name, self.nodes, self.program = name, nodes, program
         self.flags = []
+        # Kept until the process ends: a closed client's threads may still run, and destroying it does not wait for them.
+        self.pulsar_clients = []
         self.bootstrap = self.all("kafka")
 
     @property
@@ -53,7 +55,9 @@ class Site:
 
     def pulsar(self):
         logger = pulsar.FileLogger(pulsar.LoggerLevel.Error, os.devnull)
-        return pulsar.Client(f"pulsar://{self.all('pulsar')}", operation_timeout_seconds=PATIENCE_S, logger=logger)
+        client = pulsar.Client(f"pulsar://{self.all('pulsar')}", operation_timeout_seconds=PATIENCE_S, logger=logger)
+        self.pulsar_clients.append(client)
+        return client
 
     def command(self, *arguments):
         environment = os.environ | {"THETIS_ADMIN": self.all("admin"), "THETIS_SERVER": self.bootstrap}
