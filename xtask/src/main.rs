@@ -33,7 +33,8 @@ usage: cargo xtask COMMAND
   test   run tidy, fmt and the tests that need no root and no other servers
   test FILTER...  run only the tests, of any stage, whose names contain a filter
   ci [STAGE...]  run the other stages, or some of them: size, lint, e2e, packages, bench, sim, spec
-  release [PART...]  say whether this commit is fit to release: nightly, worst-clients, seeds, faults, upgrade, containers, year
+  release [PART...]  say whether this commit is fit to release: nightly, worst-clients, seeds, faults, bookies, upgrade,
+         containers, year
   advisories  look our dependencies up in the list of known vulnerabilities; needs the internet
   install  install what all stages need, and nothing more
   package [--no-training]  make a release archive, a Debian package and a container image in target/dist
