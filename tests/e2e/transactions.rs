@@ -77,6 +77,15 @@ fn o04_aborted_records_stay_hidden() {
     assert_eq!(Driver::spawn(&mut consume).finish(), ["committed"]);
 }
 
+#[test]
+fn librdkafka_loses_no_record_after_it_aborted_a_batch_that_had_timed_out() {
+    let server = Server::builder().start();
+    let (topic, process) = (unique("reused"), server.process().to_string());
+    server.connect().create_topic(&topic, 1, &[]);
+    let client = Driver::python("reused_sequences.py", &[server.bootstrap(), &process, &topic]);
+    assert_eq!(client.finish_json(), [json!(["as", "many", "fewer", "last"])]);
+}
+
 /// Unless the node closes one of its connections, librdkafka waits for a group coordinator that it has dropped.
 #[test]
 fn librdkafka_commits_offsets_again_after_a_restart() {

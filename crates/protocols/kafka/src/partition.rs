@@ -160,6 +160,9 @@ pub enum Refused {
     /// The producer's transaction is open, and the batch does not belong to it.
     #[error("the producer has a transaction open here, and the batch is outside of it")]
     OutsideTransaction,
+    /// Its sequence numbers are those of stored records that may belong to an earlier transaction.
+    #[error("these sequence numbers were used before; abort the transaction, and write it again")]
+    UsedSequence,
     /// A later coordinator, or a later attempt of the same one, has written a marker of this producer.
     #[error("a marker with a later coordinator epoch is written already; stop")]
     CoordinatorFenced,
@@ -269,7 +272,9 @@ impl Partition {
         let state = self.loaded(&mut slot, now_ms)?;
         let append = admitted.append();
         let facts = &facts(header, append.entry.max_timestamp);
-        match state.producers.check(facts) {
+        let producer_id = facts.producer_id;
+        let is_transactional = header.attributes.is_transactional();
+        match state.check_sequence(facts, is_transactional)? {
             Verdict::Refuse(refusal) => return Err(refusal.into()),
             Verdict::Duplicate { base_offset, timestamp_ms } => {
                 return Ok(Tried::Placed(Placed::Duplicate { base_offset, timestamp_ms }));
@@ -277,8 +282,6 @@ impl Partition {
             Verdict::Wait { until } => return Ok(Tried::InFlight(until)),
             Verdict::Append => {}
         }
-        let producer_id = facts.producer_id;
-        let is_transactional = header.attributes.is_transactional();
         // Under a later epoch it belongs to the next transaction, which begins when the open one has its marker.
         let epoch = state.producers.epoch(producer_id);
         let is_next = is_transactional && epoch.is_some_and(|it| it < header.producer_epoch);

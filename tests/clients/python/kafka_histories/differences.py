@@ -7,7 +7,7 @@ from typing import Any
 from .client import OK, UNKNOWN_TOPIC, Client, Outcome
 from .groups import CONSUMER, Commit, DeleteGroup, DeleteOffset
 from .history import Step
-from .producers import AS_BEFORE, OUTSIDE_TRANSACTION, CommitInTransaction, Init, Resend, Write
+from .producers import OUTSIDE_TRANSACTION, CommitInTransaction, Init, Resend, Write
 from .topics import partition_of
 
 OUT_OF_ORDER = "OUT_OF_ORDER_SEQUENCE_NUMBER"
@@ -50,13 +50,16 @@ def _has_fewer(it: Difference) -> bool:
 
 
 def _is_late_repeat(it: Difference) -> bool:
-    is_repeat = isinstance(it.step, Resend) and it.thetis.get("offset") == AS_BEFORE
-    return is_repeat and it.kind in ("error", "offset") and it.apache["error"] in OUTSIDE_TRANSACTION
+    if it.thetis.get("error") != "UNKNOWN_PRODUCER_ID" or it.kind not in ("error", "offset"):
+        return False
+    if it.apache["error"] == OK:
+        return isinstance(it.step, Resend) and bool(it.client.producers[it.step.producer].strays)
+    return it.apache["error"] in (*OUTSIDE_TRANSACTION, OUT_OF_ORDER)
 
 
 def _has_two_mistakes(it: Difference) -> bool:
     apache, thetis = it.values
-    return it.kind == "error" and str(apache) in OUTSIDE_TRANSACTION and thetis in (*BAD_BATCH, DUPLICATE)
+    return it.kind == "error" and str(apache) in OUTSIDE_TRANSACTION and thetis in BAD_BATCH
 
 
 def _follows_stray_batch(it: Difference) -> bool:
@@ -115,7 +118,7 @@ def _has_fewer_aborts(it: Difference) -> bool:
 
 
 INTENDED = [
-    Intended("a repeated batch is recognized also after its transaction has ended", _is_late_repeat),
+    Intended("a batch with the sequence numbers of an earlier transaction is refused", _is_late_repeat),
     Intended(
         "a batch older than the last five is called a duplicate", lambda it: it.values == (OUT_OF_ORDER, DUPLICATE)
     ),

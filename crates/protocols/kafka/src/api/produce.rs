@@ -381,6 +381,8 @@ impl From<PartitionRefusal> for Refused {
             PartitionRefusal::Append(failed) => error_codes::of_append(failed),
             PartitionRefusal::Memory(_) => ErrorCode::PolicyViolation,
             PartitionRefusal::OutsideTransaction => ErrorCode::InvalidTxnState,
+            // After this error clients abort and begin a new epoch.
+            PartitionRefusal::UsedSequence => ErrorCode::UnknownProducerId,
             PartitionRefusal::CoordinatorFenced => ErrorCode::TransactionCoordinatorFenced,
             PartitionRefusal::Marker(fault) => error_codes::of_batch(fault),
             PartitionRefusal::Load(_) => ErrorCode::KafkaStorageError,

@@ -8,7 +8,7 @@ use thetis_types::{Entry, EntryFormat, Offset, Outcome, planted};
 use super::{Partition, Refused, STATE_WAIT_MAX, State, Tried, facts};
 use crate::isolation::{Aborted, Marker};
 use crate::partition::fence::Fence;
-use crate::partition::producers::{Refusal, Verdict};
+use crate::partition::producers::{BatchFacts, Refusal, Verdict};
 use crate::records::{BatchHeader, end_marker};
 
 /// A producer id and its epoch. A later epoch fences earlier ones.
@@ -51,6 +51,25 @@ pub(crate) struct ActiveProducer {
     pub(crate) last_append_ms: i64,
     pub(crate) coordinator_epoch: i32,
     pub(crate) transaction_from: Option<Offset>,
+}
+
+impl State {
+    /// librdkafka uses the sequence numbers of a batch again if that timed out before an abort. So only within the open
+    /// transaction do the same numbers mean the same records.
+    pub(super) fn check_sequence(
+        &self,
+        batch: &BatchFacts,
+        is_transactional: bool,
+    ) -> Result<Verdict, Refused> {
+        let verdict = self.producers.check(batch);
+        let may_be_earlier = match verdict {
+            Verdict::Duplicate { base_offset, .. } => {
+                self.isolation.open_from(batch.producer_id).is_none_or(|it| base_offset < it)
+            }
+            _ => verdict == Verdict::Refuse(Refusal::DuplicateSequenceNumber),
+        };
+        if is_transactional && may_be_earlier { Err(Refused::UsedSequence) } else { Ok(verdict) }
+    }
 }
 
 impl Partition {

@@ -435,3 +435,30 @@ async fn a_marker_makes_its_producer_and_epoch_known_also_after_a_crash() {
         assert_eq!(produce(&node.broker, producer, 0, 0).await.error_code, ErrorCode::None);
     }
 }
+
+/// A new batch with the sequence number of an aborted one was acknowledged as its repeat, and so was lost.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_batch_of_the_open_transaction_is_acknowledged_again() {
+    let mut node = Node::new(Profile::WalOnly);
+    node.create(TOPIC, &[]);
+    let producer = begin(&node.broker).await;
+    add(&node.broker, producer, vec![0]).await;
+    for sequence in 0..6 {
+        produce(&node.broker, producer, 0, sequence).await;
+    }
+    end(&node.broker, producer, false).await;
+    add(&node.broker, producer, vec![0]).await;
+    // Before the next transaction has a batch here, after it has, and after a crash.
+    for crashes in [false, true, false] {
+        // The offset of the first is no longer remembered.
+        for sequence in [0, 5] {
+            let reused = produce(&node.broker, producer, 0, sequence).await;
+            assert_eq!(reused.error_code, ErrorCode::UnknownProducerId);
+        }
+        assert_eq!(produce(&node.broker, producer, 0, 6).await.base_offset, 7);
+        if crashes {
+            let meta = node.meta.clone();
+            node = node.reopen(meta);
+        }
+    }
+}
