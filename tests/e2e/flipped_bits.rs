@@ -21,9 +21,12 @@ const FLIPS: u64 = 1;
 const ENTRIES: i64 = 300;
 /// Entries of a topic on their way at once, so that objects hold many of them.
 const IN_FLIGHT: i64 = 50;
-/// Where a frame of the journal has its kind, and the kind of an entry (docs/formats/journal.md).
+/// Where a frame of the journal has its kind and its stream, and the kind of an entry (docs/formats/journal.md).
 const KIND_AT: usize = 6;
+const STREAM_AT: usize = 8;
 const ENTRY: u8 = 1;
+/// The stream of the store's stamps.
+const STAMPS: [u8; 8] = [0; 8];
 /// A topic and its profile.
 type Topic = (&'static str, &'static str);
 const EVERYWHERE: [Topic; 3] =
@@ -242,12 +245,7 @@ fn nothing_wrong_is_served() {
 fn o20_damage_is_no_end_of_the_log() {
     let mut full = Full::fill(&IN_JOURNAL, Stop::Term);
     let (first, records) = full.journal().remove(0);
-    // Where a flush ends with a pad depends on timing, and damage there loses nothing.
-    let bytes = fs::read(&first).expect("a journal file can be read");
-    let is_entry =
-        |at: &&u64| bytes[usize::try_from(**at).expect("it was read") + KIND_AT] == ENTRY;
-    let entry = records[records.len() / 2..].iter().find(is_entry).expect("the file has entries");
-    flip(&first, entry + 1000, 0);
+    flip(&first, records[records.len() / 2] + 1000, 0);
     assert_eq!(full.try_out("the middle of the first journal file"), Outcome::Reported);
 }
 
@@ -256,9 +254,14 @@ fn o20_damage_is_no_end_of_the_log() {
 #[test]
 #[ignore = "ci: slow"]
 fn o22_a_torn_tail_stays_dead() {
-    let mut full = Full::fill(&IN_JOURNAL, Stop::Kill);
-    let (last, records) = full.journal().pop().expect("the journal has files");
-    let [.., third, _, end] = records[..] else { panic!("the last file has few records") };
+    // Where the last file begins depends on timing.
+    let (mut full, last, third, end) = loop {
+        let full = Full::fill(&IN_JOURNAL, Stop::Kill);
+        let (last, records) = full.journal().pop().expect("the journal has files");
+        if let [.., third, _, end] = records[..] {
+            break (full, last, third, end);
+        }
+    };
     for cut in (third..=end).step_by(397).chain([end]) {
         let file = fs::File::options().write(true).open(&last).expect("it can be opened");
         file.set_len(cut).expect("it can be cut");
@@ -292,7 +295,8 @@ fn a_file_cut_between_records_is_noticed() {
         let mut full = Full::fill(&IN_JOURNAL, stop);
         let mut journal = full.journal();
         if stop == Stop::Kill {
-            journal.pop();
+            // A file without a spare may have been written last, so its end may be torn.
+            journal.retain(|(path, _)| path.with_extension("spare").exists());
         }
         for (path, records) in journal {
             for cut in records.iter().step_by(records.len().div_ceil(3)) {
@@ -306,11 +310,14 @@ fn a_file_cut_between_records_is_noticed() {
     }
 }
 
-/// Where the records of a journal file begin (docs/formats/journal.md).
+/// Where the topics' records begin in a journal file. Pads and stamps are left out: timing decides where they are, a file
+/// may have nothing else, and no record is lost with them.
 fn records_at(path: &Path) -> Vec<u64> {
     let bytes = fs::read(path).expect("a journal file can be read");
     let frames = (0..bytes.len()).step_by(8).filter(|at| bytes[*at..].starts_with(b"ThFr"));
-    frames.map(|at| at as u64).collect()
+    let is_record =
+        |at: &usize| bytes[at + KIND_AT] == ENTRY && !bytes[at + STREAM_AT..].starts_with(&STAMPS);
+    frames.filter(is_record).map(|at| at as u64).collect()
 }
 
 /// Whether `thetis verify` finds something wrong.
