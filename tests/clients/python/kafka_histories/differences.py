@@ -53,7 +53,8 @@ def _is_late_repeat(it: Difference) -> bool:
     if it.thetis.get("error") != "UNKNOWN_PRODUCER_ID" or it.kind not in ("error", "offset"):
         return False
     if it.apache["error"] == OK:
-        return isinstance(it.step, Resend) and bool(it.client.producers[it.step.producer].strays)
+        is_batch = isinstance(it.step, Resend) and it.apache.get("request") == "Produce"
+        return is_batch and it.client.producers[it.step.producer].is_batch_late
     return it.apache["error"] in (*OUTSIDE_TRANSACTION, OUT_OF_ORDER)
 
 

@@ -51,6 +51,8 @@ class Producer:
     ended: int = 0
     # Topics to which it has sent a batch outside its transaction, or a copy of a batch in a later one.
     strays: set[str] = field(default_factory=set)
+    # Whether the batch that it sent last was made in a transaction that it has ended.
+    is_batch_late: bool = False
 
     def send(self, api: str, request: Request, *, twice: bool = False) -> tuple[str, Any]:
         """`twice`: the first response is lost."""
@@ -187,7 +189,8 @@ class Write:
 
         def request() -> tuple[str, Any]:
             error, offset = produce(client, self.topic, partition, batch, version, transactional_id)
-            if is_transactional and (error in OUTSIDE_TRANSACTION or producer.ended > ended):
+            producer.is_batch_late = is_transactional and producer.ended > ended
+            if producer.is_batch_late or is_transactional and error in OUTSIDE_TRANSACTION:
                 producer.strays.add(self.topic)
             return error, offset
 
