@@ -85,7 +85,12 @@ def try_all(site, all_ways, topics):
 
 
 def create_all(site, prefix, names, settings):
-    return {way: create(site, f"{prefix}{number}", way, settings) for number, way in enumerate(names)}
+    topics = {}
+    for number, way in enumerate(names):
+        # Hundreds of topics take longer than the harness lets a program be silent.
+        print(f"creating {prefix}{number}")
+        topics[way] = create(site, f"{prefix}{number}", way, settings)
+    return topics
 
 
 def lower_defaults(site, settings, protected, restart):
