@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use thetis_e2e::say;
 use thetis_e2e::seed::{Dice, process_seed};
 use thetis_e2e::server::{Server, Stop, run};
+use thetis_e2e::wait::eventually;
 use thetis_e2e::wire::batch::{self, Codec, Producer, Record};
 use thetis_e2e::wire::requests::{EARLIEST, FetchLimits, LATEST, produce_body, read_produced};
 use thetis_e2e::wire::{Connection, api, code};
@@ -71,6 +72,7 @@ impl Full {
         for _ in 0..ENTRIES / IN_FLIGHT {
             full.produce(&mut connection, topics, &mut dice);
         }
+        eventually("a file is sealed", || full.files().iter().any(|(kind, _)| *kind == "spare"));
         full.server.stop(stop);
         copy(&full.data(), &full.place.path().join("copy/data"));
         copy(&full.objects(), &full.place.path().join("copy/objects"));
@@ -255,13 +257,12 @@ fn o20_damage_is_no_end_of_the_log() {
 #[ignore = "ci: slow"]
 fn o22_a_torn_tail_stays_dead() {
     // Where the last file begins depends on timing.
-    let (mut full, last, third, end) = loop {
+    let (mut full, last, third, end) = eventually("the last file has three records", || {
         let full = Full::fill(&IN_JOURNAL, Stop::Kill);
         let (last, records) = full.journal().pop().expect("the journal has files");
-        if let [.., third, _, end] = records[..] {
-            break (full, last, third, end);
-        }
-    };
+        let [.., third, _, end] = records[..] else { return None };
+        Some((full, last, third, end))
+    });
     for cut in (third..=end).step_by(397).chain([end]) {
         let file = fs::File::options().write(true).open(&last).expect("it can be opened");
         file.set_len(cut).expect("it can be cut");
@@ -298,6 +299,7 @@ fn a_file_cut_between_records_is_noticed() {
             // A file without a spare may have been written last, so its end may be torn.
             journal.retain(|(path, _)| path.with_extension("spare").exists());
         }
+        assert!(!journal.is_empty(), "no file to cut, {stop:?}");
         for (path, records) in journal {
             for cut in records.iter().step_by(records.len().div_ceil(3)) {
                 let file = fs::File::options().write(true).open(&path).expect("it can be opened");
