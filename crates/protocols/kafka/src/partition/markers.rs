@@ -232,9 +232,10 @@ impl Partition {
         header: &BatchHeader,
         max_timestamp: i64,
     ) -> Result<bool, Refused> {
-        let verdict =
-            self.with_state(|state| state.producers.check(&facts(header, max_timestamp)))?;
-        Ok(matches!(verdict, Verdict::Duplicate { .. } | Verdict::Wait { .. }))
+        let (batch, is_transactional) =
+            (facts(header, max_timestamp), header.attributes.is_transactional());
+        let verdict = self.with_state(|state| state.check_sequence(&batch, is_transactional))?;
+        Ok(matches!(verdict, Ok(Verdict::Duplicate { .. } | Verdict::Wait { .. })))
     }
 
     /// Notes a batch that is refused before it comes here, so that no later one of its producer is stored first.
