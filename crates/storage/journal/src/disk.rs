@@ -122,6 +122,11 @@ pub trait Disk: Send + Sync {
     /// # Errors
     /// `ResourceBusy` when this process already holds the lock, `WouldBlock` when another process does.
     fn lock(&self) -> io::Result<Box<dyn Any + Send + Sync>>;
+    /// Makes a disk that [follows its path](OsDisk::of_replica) run `check` before it uses another directory at that path,
+    /// and before it replaces a file. An error of `check` fails that call. Only the first `check` is kept.
+    fn guard(&self, check: OwnerCheck) {
+        let _ = check;
+    }
     /// Whether this is a [snapshot](crate::JournalSnapshot). A journal on it writes nothing, and is closed from the start.
     fn is_read_only(&self) -> bool {
         false
@@ -184,6 +189,9 @@ pub trait Disk: Send + Sync {
         Ok(None)
     }
 }
+
+/// Fails if the directory belongs to another store.
+pub type OwnerCheck = Box<dyn Fn(&dyn Disk) -> io::Result<()> + Send + Sync>;
 
 /// The replicas of a directory during one regrouping. When this is dropped, they remove the files that were not
 /// adopted.

@@ -27,6 +27,11 @@ pub struct Mark {
     pub former: Vec<u128>,
 }
 
+/// The directory of a running replica has a foreign mark.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Foreign(String);
+
 /// The number of the shard, and its cluster.
 type Fields = (u32, Mark);
 
@@ -35,6 +40,14 @@ impl Mark {
     #[must_use]
     pub fn covers(&self, other: &Mark) -> bool {
         other.cluster == self.cluster || self.former.contains(&other.cluster)
+    }
+
+    /// Fails with [`Foreign`] if the mark on `disk` is not that of `shard` in this cluster. One that cannot be read passes.
+    fn check(&self, shard: ShardId, disk: &dyn Disk) -> io::Result<()> {
+        let (number, mark) = FILE.read::<Fields>(disk).ok().flatten().unzip();
+        let found = Directory { mark, shard: number.map(ShardId), ..Directory::default() };
+        let foreign = found.objection(shard, self).map(|it| Foreign(refusal(shard, &it)));
+        foreign.map_or(Ok(()), |it| Err(io::Error::other(it)))
     }
 
     fn write(&self, shard: ShardId, disk: &dyn Disk) -> io::Result<()> {
@@ -115,9 +128,12 @@ impl ReplicaService {
         }
     }
 
-    /// Refuses the directory of another store, and marks any other.
+    /// Refuses the directory of another store, and marks any other. From now on, `disk` refuses a foreign mark by itself:
+    /// a fence that came before the next scrub would write this replica's id there, and the next start would trust it.
     pub(crate) fn admit(&self, shard: ShardId, disk: &dyn Disk) -> Result<(), Refusal> {
         let Some(mark) = self.mark.get() else { return Ok(()) };
+        let own = mark.clone();
+        disk.guard(Box::new(move |found| own.check(shard, found)));
         let found = Directory::look(disk)?;
         if let Some(objection) = found.objection(shard, mark) {
             return Err(Refusal::failed(refusal(shard, &objection)));
@@ -133,12 +149,17 @@ impl ReplicaService {
         if FILE.read::<Fields>(disk).is_ok_and(|it| it == Some((shard.0, mark.clone()))) {
             return true;
         }
-        // The rest of the scrub reports a disk that fails.
-        let Ok(found) = Directory::look(disk) else { return true };
-        // Files without state files are damage here: the replica may have written them since those were deleted.
-        match (Directory { is_replica: true, ..found.clone() }).objection(shard, mark) {
-            Some(objection) => replica.disown(refusal(shard, &objection)),
-            None => mark.renew(shard, disk, found.mark.as_ref()),
+        match Directory::look(disk).map_err(io::Error::downcast) {
+            // Files without state files are damage here: the replica may have written them since those were deleted.
+            Ok(found) => {
+                match (Directory { is_replica: true, ..found.clone() }).objection(shard, mark) {
+                    Some(objection) => replica.disown(refusal(shard, &objection)),
+                    None => mark.renew(shard, disk, found.mark.as_ref()),
+                }
+            }
+            Err(Ok(Foreign(why))) => replica.disown(why),
+            // The rest of the scrub reports a disk that fails.
+            Err(Err(_)) => {}
         }
         replica.stop().why().is_none()
     }
@@ -150,8 +171,11 @@ fn refusal(shard: ShardId, objection: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
     use std::sync::Arc;
 
+    use thetis_journal::OsDisk;
     use thetis_journal::sim::SimDisk;
 
     use super::*;
@@ -160,7 +184,10 @@ mod tests {
     const SHARD: ShardId = ShardId(3);
 
     fn node(cluster: u128, disk: &SimDisk) -> Arc<ReplicaService> {
-        let disk: Arc<dyn Disk> = Arc::new(disk.clone());
+        node_on(cluster, Arc::new(disk.clone()))
+    }
+
+    fn node_on(cluster: u128, disk: Arc<dyn Disk>) -> Arc<ReplicaService> {
         let service = ReplicaService::new(move |_| Ok(Arc::clone(&disk)), Arc::new(Tcp::default()));
         service.claim(Mark { cluster, former: vec![1] }, &[]);
         service
@@ -200,5 +227,39 @@ mod tests {
         service.scrub_now(&shards).unwrap();
         assert!(service.stopped()[0].1.contains("the cluster 8"));
         service.fence(SHARD, 5).unwrap_err();
+    }
+
+    /// Puts a replica of cluster 8 in the place of a running one of cluster 7, which is fenced before its next scrub.
+    fn fence_after(replace: impl FnOnce(&Path, &Path)) {
+        let home = tempfile::tempdir().unwrap();
+        let (own, other) = (home.path().join("own"), home.path().join("other"));
+        let node_at = |cluster, path| node_on(cluster, Arc::new(OsDisk::of_replica(path).unwrap()));
+        let id = node_at(8, &other).id(SHARD).unwrap();
+        let service = node_at(7, &own);
+        service.id(SHARD).unwrap();
+        replace(&other, &own);
+
+        let refused = service.fence(SHARD, 5).unwrap_err().to_string();
+        assert!(refused.contains("belongs to the cluster 8"), "{refused}");
+        assert_eq!(Directory::look(&OsDisk::existing(&own).unwrap()).unwrap().replica, Some(id));
+        service.scrub_now(&[(SHARD, Vec::new())].into()).unwrap();
+        assert!(service.stopped()[0].1.contains("the cluster 8"));
+    }
+
+    #[test]
+    fn a_fence_changes_nothing_in_a_directory_that_has_just_been_exchanged() {
+        fence_after(|other, own| {
+            fs::remove_dir_all(own).unwrap();
+            fs::rename(other, own).unwrap();
+        });
+    }
+
+    #[test]
+    fn a_fence_does_not_adopt_files_that_have_just_been_copied_in() {
+        fence_after(|other, own| {
+            for name in fs::read_dir(other).unwrap().map(|it| it.unwrap().file_name()) {
+                fs::copy(other.join(&name), own.join(&name)).unwrap();
+            }
+        });
     }
 }

@@ -1,27 +1,34 @@
-//! What a replica does when another directory takes the path of its own. It repairs an empty one or another replica's,
-//! whose mark it checks itself. The journal of a store without a cluster has no mark, and is refused here.
+//! What a replica does when another directory takes the path of its own. It repairs an empty one, and one that its
+//! [`OwnerCheck`] accepts. The journal of a store without a cluster names no owner, and is refused here.
 
 use std::io;
+use std::sync::OnceLock;
 
 use thetis_os::{Directory, LostName};
 use thetis_types::sync::Mutex;
 
+use super::{OsDisk, OwnerCheck};
 use crate::format::file;
 
 /// The names of a replica's state files begin with this (docs/formats/shard-copy.md).
 const STATE_FILES: &str = "copy";
 
-/// The last directory that was accepted at a path. It is held, so no other one gets its id.
-pub(super) struct Accepted(Mutex<Directory>);
+/// The last directory that was accepted at a path.
+pub(super) struct Accepted {
+    /// It is held, so no other one gets its id.
+    directory: Mutex<Directory>,
+    pub(super) owner_check: OnceLock<OwnerCheck>,
+}
 
 impl Accepted {
     pub(super) fn new(directory: &Directory) -> io::Result<Accepted> {
-        Ok(Accepted(Mutex::new(Directory::hold(directory.path())?)))
+        let directory = Mutex::new(Directory::hold(directory.path())?);
+        Ok(Accepted { directory, owner_check: OnceLock::new() })
     }
 
     /// Call before a file is opened or changed by its name.
     pub(super) fn check(&self) -> io::Result<()> {
-        let mut accepted = self.0.lock();
+        let mut accepted = self.directory.lock();
         if accepted.check_path() != Err(LostName::Replaced) {
             return Ok(());
         }
@@ -35,8 +42,19 @@ impl Accepted {
                 found.path().display()
             )));
         }
+        self.check_owner_of(found.clone())?;
         *accepted = found;
         Ok(())
+    }
+
+    /// Call before a file is replaced: another store's files may have been copied into the same directory.
+    pub(super) fn check_owner(&self) -> io::Result<()> {
+        let accepted = self.directory.lock().clone();
+        self.check_owner_of(accepted)
+    }
+
+    fn check_owner_of(&self, directory: Directory) -> io::Result<()> {
+        self.owner_check.get().map_or(Ok(()), |check| check(&OsDisk::over(None, directory)?))
     }
 }
 

@@ -30,7 +30,7 @@ use super::lock::Lock;
 use super::place::{Parent, Place};
 use super::reserve::Reserve;
 use super::ring::Rings;
-use super::{CallTimer, Disk, File, IoChoice, IoPath, Mapping, Promise, ReadBuffer};
+use super::{CallTimer, Disk, File, IoChoice, IoPath, Mapping, OwnerCheck, Promise, ReadBuffer};
 use crate::format::{BLOCK, file, mem};
 
 /// The permissions of new files, before the umask.
@@ -121,7 +121,7 @@ impl OsDisk {
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the port's engine")]
-    fn over(parent: Option<Arc<Parent>>, directory: Directory) -> io::Result<OsDisk> {
+    pub(super) fn over(parent: Option<Arc<Parent>>, directory: Directory) -> io::Result<OsDisk> {
         let opened = Instant::now();
         Ok(OsDisk {
             device: Device::numbered(directory.id()?.device),
@@ -272,7 +272,9 @@ impl Disk for OsDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let _call = self.timer.begin();
-        self.own()?.rename(from, to)
+        let directory = self.own()?;
+        self.accepted.as_ref().map_or(Ok(()), Accepted::check_owner)?;
+        directory.rename(from, to)
     }
 
     fn rename_new(&self, from: &str, to: &str) -> io::Result<()> {
@@ -292,6 +294,12 @@ impl Disk for OsDisk {
 
     fn lock(&self) -> io::Result<Box<dyn Any + Send + Sync>> {
         Ok(Box::new(Lock::take(&self.directory, MODE)?))
+    }
+
+    fn guard(&self, check: OwnerCheck) {
+        if let Some(accepted) = &self.accepted {
+            accepted.owner_check.get_or_init(|| check);
+        }
     }
 
     fn lacks_descriptors(&self) -> bool {
