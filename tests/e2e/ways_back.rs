@@ -349,6 +349,29 @@ fn old_copies_are_refused(shared_part: &str, claim: &str) {
     await_refusal_of_all_shards(&copies);
 }
 
+/// Both name the same replica, which has gone on in each.
+#[test]
+fn a_forced_cluster_refuses_the_journal_of_its_original() {
+    let builder = Server::builder().listen(&[Admin, Peer]);
+    let mut original = builder.cluster(1);
+    original[0].stop(Stop::Term);
+    let mut forced = builder.build();
+    copy_directory(&original[0].data().unwrap(), &forced.data().unwrap());
+    assert!(force_new(&forced, &["--force"]).0);
+    forced.start_again();
+    eventually("the copy serves", || forced.latest_log().contains("serving a shard"));
+    forced.stop(Stop::Term);
+
+    let (own, aside) = (journal(&forced, 0), tempfile::tempdir().unwrap());
+    std::fs::rename(&own, aside.path()).unwrap();
+    copy_directory(&journal(&original[0], 0), &own);
+    let said = forced.try_start_again().expect_err("it has the journal of another cluster");
+    assert!(said.contains("belongs to the cluster"), "{said}");
+    std::fs::remove_dir_all(&own).unwrap();
+    std::fs::rename(aside.path(), &own).unwrap();
+    forced.start_again();
+}
+
 #[test]
 fn a_node_s_directory_that_is_copied_over_another_cluster_s_is_refused() {
     let builder = Server::builder().listen(&[Admin, Peer]);

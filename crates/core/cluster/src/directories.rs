@@ -3,8 +3,10 @@
 
 use std::collections::BTreeSet;
 
+use thetis_catalog::shard_key;
 use thetis_journal::Disk;
 use thetis_meta::MetaStore;
+use thetis_meta::keyspace::OLDER_JOURNAL;
 use thetis_replication::{Directory, Mark, ReplicaService};
 use thetis_types::ShardId;
 
@@ -59,14 +61,16 @@ impl Directories {
     /// # Errors
     /// [`Error::ForeignJournal`].
     pub fn check_marks(&self, cluster: u128) -> Result<(), Error> {
-        let own = Mark { cluster, former: Vec::new() };
-        self.0.iter().try_for_each(|(shard, found)| refuse(*shard, found.objection(*shard, &own)))
+        let check = |(shard, found): &(ShardId, Directory)| {
+            refuse(*shard, found.objection(*shard, cluster))
+        };
+        self.0.iter().try_for_each(check)
     }
 
     /// Marks the directories as those of `cluster`, for the node of this `name`, and has `service` refuse all others.
     ///
     /// # Errors
-    /// [`Error::ForeignJournal`]; the last failure of metadata if `keep_waiting` returns false.
+    /// [`Error::ForeignJournal`]; the last failure of metadata if `keep_waiting` returns false; a mark cannot be written.
     pub fn claim(
         &self,
         service: &ReplicaService,
@@ -75,19 +79,32 @@ impl Directories {
         keep_waiting: &dyn Fn(&Error) -> bool,
     ) -> Result<(), Error> {
         let state = retry(keep_waiting, || State::read(meta))?;
-        service.claim(self.judge(cluster, name, &state)?, &self.0);
-        Ok(())
+        let is_unmixed = self.check_marks(cluster).is_ok();
+        let read = || if is_unmixed { Ok(BTreeSet::new()) } else { unopened_shards(meta, &state) };
+        let unopened = retry(keep_waiting, read)?;
+        Ok(service.claim(self.judge((cluster, name), &state, &unopened)?, &self.0)?)
     }
 
     /// The mark that all directories are to get.
-    fn judge(&self, cluster: u128, name: u64, state: &State) -> Result<Mark, Error> {
+    fn judge(
+        &self,
+        (cluster, name): (u128, u64),
+        state: &State,
+        unopened: &BTreeSet<ShardId>,
+    ) -> Result<Mark, Error> {
         let is_named = |shard: &ShardId, found: &Directory| {
             let mut named = state.replicas.get(shard).into_iter().flatten();
             named.any(|it| Some(it.copy) == found.replica.map(|id| id.0))
         };
-        // A forced new cluster has a new id and the same replicas. The old cluster, if it runs again, names them too.
+        // A forced new cluster has a new id and the same replicas. The old cluster, if it runs again, names them too, and so
+        // does another that was forced from it. So a shard takes over a directory only until it has been opened.
+        let is_first_start = state.terms.keys().all(|it| unopened.contains(it));
+        let may_take = |shard: &ShardId, mark: &Mark| {
+            mark.cluster == cluster || is_first_start || unopened.contains(shard)
+        };
         let marks = self.0.iter().filter(|(shard, it)| is_named(shard, it));
-        let marks = marks.filter_map(|(_, it)| it.mark.as_ref());
+        let marks =
+            marks.filter_map(|(shard, it)| it.mark.as_ref().filter(|it| may_take(shard, it)));
         let mut former = BTreeSet::new();
         for mark in marks.filter(|it| !it.former.contains(&cluster)) {
             former.extend(mark.former.iter().chain([&mark.cluster]).filter(|it| **it != cluster));
@@ -101,13 +118,26 @@ impl Directories {
         for (shard, found) in &self.0 {
             let is_brought = *shard == ShardId(0) && !state.knows(*shard) && !found.is_replica;
             if !is_brought {
-                refuse(*shard, found.objection(*shard, &own))?;
+                let taken = found.mark.as_ref().filter(|it| may_take(shard, it));
+                let former = taken.map(|it| it.cluster).filter(|it| own.former.contains(it));
+                refuse(*shard, found.objection(*shard, former.unwrap_or(cluster)))?;
                 let is_known = found.is_marked || is_upgrade || is_named(shard, found);
                 refuse(*shard, (found.has_journal && !is_known).then(|| UNKNOWN.to_owned()))?;
             }
         }
         Ok(own)
     }
+}
+
+/// The shards that no node has opened since they were forced to go on with an older journal.
+fn unopened_shards(meta: &dyn MetaStore, state: &State) -> Result<BTreeSet<ShardId>, Error> {
+    let mut unopened = BTreeSet::new();
+    for &shard in state.terms.keys() {
+        if meta.get(&shard_key(shard).join(&OLDER_JOURNAL.key()))?.is_some() {
+            unopened.insert(shard);
+        }
+    }
+    Ok(unopened)
 }
 
 #[cfg(test)]
@@ -137,13 +167,22 @@ mod tests {
 
     /// The former ids of the cluster, if a node whose last start had `generation` accepts these for shards 0 and 1.
     fn judge(generation: Option<u64>, found: &[Directory]) -> Option<Vec<u128>> {
+        judge_forced(generation, found, &[0, 1])
+    }
+
+    fn judge_forced(
+        generation: Option<u64>,
+        found: &[Directory],
+        unopened: &[u32],
+    ) -> Option<Vec<u128>> {
         let mut state = crate::tests::states::with_nodes(1);
         let record = state.nodes.get_mut(&1).unwrap();
         (record.name, record.generation) = (11, generation);
-        state.terms.insert(ShardId(0), (Term::new(1, None), Version(1)));
+        state.terms.extend([0, 1].map(|it| (ShardId(it), (Term::new(1, None), Version(1)))));
         state.replicas.insert(ShardId(0), vec![ReplicaRecord { node: 2, copy: NAMED }]);
         let directories = Directories((0..).map(ShardId).zip(found.iter().cloned()).collect());
-        directories.judge(CLUSTER, 11, &state).ok().map(|it| it.former)
+        let unopened = unopened.iter().copied().map(ShardId).collect();
+        directories.judge((CLUSTER, 11), &state, &unopened).ok().map(|it| it.former)
     }
 
     #[test]
@@ -170,10 +209,21 @@ mod tests {
     }
 
     #[test]
+    fn a_shard_that_has_been_opened_takes_no_directory_of_a_related_cluster() {
+        let (original, sibling) = (Some((6, &[][..])), Some((8, &[6][..])));
+        for mark in [original, sibling] {
+            assert_eq!(judge_forced(Some(1), &[replica(NAMED, mark)], &[1]), None);
+        }
+        let copied_in = [replica(NAMED, Some((CLUSTER, &[6]))), replica(1, original)];
+        assert_eq!(judge_forced(Some(1), &copied_in, &[1]), Some(vec![6]));
+        assert_eq!(judge_forced(Some(1), &copied_in, &[]), None);
+    }
+
+    #[test]
     fn only_a_lone_journal_founds_and_only_marked_replicas_join() {
         let of = |found| Directories(vec![(ShardId(0), found)]);
         of(lone()).check_founding().unwrap();
-        of(lone()).judge(CLUSTER, 11, &State::default()).unwrap();
+        of(lone()).judge((CLUSTER, 11), &State::default(), &BTreeSet::new()).unwrap();
         of(replica(1, None)).check_founding().unwrap_err();
         of(replica(1, Some((CLUSTER, &[])))).check_joining(CLUSTER).unwrap();
         for found in [lone(), replica(1, None), replica(1, Some((8, &[])))] {

@@ -123,7 +123,7 @@ pub trait Disk: Send + Sync {
     /// `ResourceBusy` when this process already holds the lock, `WouldBlock` when another process does.
     fn lock(&self) -> io::Result<Box<dyn Any + Send + Sync>>;
     /// Makes a disk that [follows its path](OsDisk::of_replica) run `check` before it uses another directory at that path,
-    /// and before it replaces a file. An error of `check` fails that call. Only the first `check` is kept.
+    /// and before it replaces or removes a file. An error of `check` fails that call. Only the first `check` is kept.
     fn guard(&self, check: OwnerCheck) {
         let _ = check;
     }

@@ -36,17 +36,11 @@ struct Foreign(String);
 type Fields = (u32, Mark);
 
 impl Mark {
-    /// Whether what has the mark `other` belongs to this cluster.
-    #[must_use]
-    pub fn covers(&self, other: &Mark) -> bool {
-        other.cluster == self.cluster || self.former.contains(&other.cluster)
-    }
-
     /// Fails with [`Foreign`] if the mark on `disk` is not that of `shard` in this cluster. One that cannot be read passes.
     fn check(&self, shard: ShardId, disk: &dyn Disk) -> io::Result<()> {
         let (number, mark) = FILE.read::<Fields>(disk).ok().flatten().unzip();
         let found = Directory { mark, shard: number.map(ShardId), ..Directory::default() };
-        let foreign = found.objection(shard, self).map(|it| Foreign(refusal(shard, &it)));
+        let foreign = found.objection(shard, self.cluster).map(|it| Foreign(refusal(shard, &it)));
         foreign.map_or(Ok(()), |it| Err(io::Error::other(it)))
     }
 
@@ -103,9 +97,8 @@ impl Directory {
 
     /// Why this is certainly not a directory of `shard` in the cluster `own`, as the end of a sentence about it.
     #[must_use]
-    pub fn objection(&self, shard: ShardId, own: &Mark) -> Option<String> {
-        if let Some(mark) = self.mark.as_ref().filter(|it| !own.covers(it)) {
-            let (other, own) = (mark.cluster, own.cluster);
+    pub fn objection(&self, shard: ShardId, own: u128) -> Option<String> {
+        if let Some(other) = self.mark.as_ref().map(|it| it.cluster).filter(|it| *it != own) {
             return Some(format!("belongs to the cluster {other:x}, and this one is {own:x}"));
         }
         if let Some(other) = self.shard.filter(|it| *it != shard) {
@@ -119,13 +112,20 @@ impl Directory {
 impl ReplicaService {
     /// Marks the directories of `shards` as those of this cluster. From now on, new directories get the mark too, and
     /// those of other stores are refused. Call it once, before any replica is used.
-    pub fn claim(&self, mark: Mark, shards: &[(ShardId, Directory)]) {
+    ///
+    /// # Errors
+    /// The mark of a former cluster could not be replaced. It would be refused later.
+    pub fn claim(&self, mark: Mark, shards: &[(ShardId, Directory)]) -> io::Result<()> {
         let mark = self.mark.get_or_init(|| mark);
         for (shard, found) in shards {
-            if let Ok(disk) = (self.directories)(*shard) {
+            let disk = (self.directories)(*shard);
+            if found.mark.as_ref().is_some_and(|it| it.cluster != mark.cluster) {
+                mark.write(*shard, &*disk?)?;
+            } else if let Ok(disk) = disk {
                 mark.renew(*shard, &*disk, found.mark.as_ref());
             }
         }
+        Ok(())
     }
 
     /// Refuses the directory of another store, and marks any other. From now on, `disk` refuses a foreign mark by itself:
@@ -135,7 +135,7 @@ impl ReplicaService {
         let own = mark.clone();
         disk.guard(Box::new(move |found| own.check(shard, found)));
         let found = Directory::look(disk)?;
-        if let Some(objection) = found.objection(shard, mark) {
+        if let Some(objection) = found.objection(shard, mark.cluster) {
             return Err(Refusal::failed(refusal(shard, &objection)));
         }
         mark.renew(shard, disk, found.mark.as_ref());
@@ -152,7 +152,8 @@ impl ReplicaService {
         match Directory::look(disk).map_err(io::Error::downcast) {
             // Files without state files are damage here: the replica may have written them since those were deleted.
             Ok(found) => {
-                match (Directory { is_replica: true, ..found.clone() }).objection(shard, mark) {
+                let replica_found = Directory { is_replica: true, ..found.clone() };
+                match replica_found.objection(shard, mark.cluster) {
                     Some(objection) => replica.disown(refusal(shard, &objection)),
                     None => mark.renew(shard, disk, found.mark.as_ref()),
                 }
@@ -189,7 +190,7 @@ mod tests {
 
     fn node_on(cluster: u128, disk: Arc<dyn Disk>) -> Arc<ReplicaService> {
         let service = ReplicaService::new(move |_| Ok(Arc::clone(&disk)), Arc::new(Tcp::default()));
-        service.claim(Mark { cluster, former: vec![1] }, &[]);
+        service.claim(Mark { cluster, former: vec![1] }, &[]).unwrap();
         service
     }
 
@@ -212,6 +213,14 @@ mod tests {
         other.erase(SHARD, usage, || Ok(())).unwrap_err();
         assert_eq!(disk.list().unwrap(), files);
         assert_eq!(node(7, &disk).usage(SHARD).unwrap(), usage);
+    }
+
+    #[test]
+    fn a_running_node_refuses_the_directory_of_the_cluster_that_it_was_forced_from() {
+        let disk = SimDisk::new(1);
+        node(1, &disk).id(SHARD).unwrap();
+        let refused = node(7, &disk).id(SHARD).unwrap_err().to_string();
+        assert!(refused.contains("belongs to the cluster 1, and this one is 7"), "{refused}");
     }
 
     #[test]
@@ -241,6 +250,7 @@ mod tests {
 
         let refused = service.fence(SHARD, 5).unwrap_err().to_string();
         assert!(refused.contains("belongs to the cluster 8"), "{refused}");
+        service.disk_of(SHARD).unwrap().remove(identity::NAME).unwrap_err();
         assert_eq!(Directory::look(&OsDisk::existing(&own).unwrap()).unwrap().replica, Some(id));
         service.scrub_now(&[(SHARD, Vec::new())].into()).unwrap();
         assert!(service.stopped()[0].1.contains("the cluster 8"));

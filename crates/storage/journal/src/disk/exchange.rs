@@ -47,7 +47,7 @@ impl Accepted {
         Ok(())
     }
 
-    /// Call before a file is replaced: another store's files may have been copied into the same directory.
+    /// Call before a file is replaced or removed: another store's files may have been copied into the same directory.
     pub(super) fn check_owner(&self) -> io::Result<()> {
         let accepted = self.directory.lock().clone();
         self.check_owner_of(accepted)

@@ -169,6 +169,13 @@ impl OsDisk {
         Ok(&self.directory)
     }
 
+    /// Like [`OsDisk::own`], for replacing or removing a file.
+    fn own_to_change(&self) -> io::Result<&Directory> {
+        let directory = self.own()?;
+        self.accepted.as_ref().map_or(Ok(()), Accepted::check_owner)?;
+        Ok(directory)
+    }
+
     fn open_with(&self, name: &str, flags: OFlags) -> io::Result<fs::File> {
         self.reserve.open(|| self.own()?.open(name, flags, MODE))
     }
@@ -267,14 +274,12 @@ impl Disk for OsDisk {
 
     fn remove(&self, name: &str) -> io::Result<()> {
         let _call = self.timer.begin();
-        self.own()?.remove(name)
+        self.own_to_change()?.remove(name)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let _call = self.timer.begin();
-        let directory = self.own()?;
-        self.accepted.as_ref().map_or(Ok(()), Accepted::check_owner)?;
-        directory.rename(from, to)
+        self.own_to_change()?.rename(from, to)
     }
 
     fn rename_new(&self, from: &str, to: &str) -> io::Result<()> {
