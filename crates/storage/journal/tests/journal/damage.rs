@@ -19,7 +19,11 @@ use crate::payloads::counting;
 const FILE: u64 = 32 << 10;
 
 fn open(disk: &SimDisk) -> (Journal, Recovery) {
-    let options = Options { file_bytes: FILE, tail_cache_bytes: 0, ..Options::default() };
+    open_with(disk, FILE)
+}
+
+fn open_with(disk: &SimDisk, file_bytes: u64) -> (Journal, Recovery) {
+    let options = Options { file_bytes, tail_cache_bytes: 0, ..Options::default() };
     Journal::open(Arc::new(disk.clone()), options).unwrap()
 }
 
@@ -101,10 +105,14 @@ fn a_file_deleted_while_in_use_is_damage_that_a_reader_can_pass() {
 #[test]
 fn a_damaged_entry_is_refused_and_those_around_it_are_served() {
     let disk = closed();
-    let file = inspect::files(&disk).unwrap()[0].clone();
-    let frames = inspect::frames(&disk, file.sequence).unwrap();
-    let frame = frames.iter().find(|it| it.header.unwrap().base_offset == Offset(7)).unwrap();
-    disk.flip(&file.name, frame.at + 300, 3).unwrap();
+    // Timing decides which file has the entry.
+    let found = inspect::files(&disk).unwrap().into_iter().find_map(|file| {
+        let mut frames = inspect::frames(&disk, file.sequence).unwrap().into_iter();
+        let frame = frames.find(|it| it.header.unwrap().base_offset == Offset(7))?;
+        Some((file.name, frame.at))
+    });
+    let (name, at) = found.unwrap();
+    disk.flip(&name, at + 300, 3).unwrap();
     let report = verify(&disk, |_| {}).unwrap();
     assert_eq!(report.findings.len(), 1);
     assert_eq!(report.findings[0].kind, FindingKind::Damage);
@@ -125,7 +133,8 @@ fn a_damaged_entry_is_refused_and_those_around_it_are_served() {
 fn damage_before_the_tail_of_an_unsealed_file_is_fenced_off() {
     for (victim, rows) in [(5, CrashRow::D), (19, CrashRow::E)] {
         let disk = SimDisk::new(2);
-        let (journal, _) = open(&disk);
+        // One file has room for all entries, even if each is padded to a block.
+        let (journal, _) = open_with(&disk, 8 * FILE);
         append_durably(&journal, &journal.log(StreamId(1)), 20);
         let disk = disk.crash();
         let frames = inspect::frames(&disk, 1).unwrap();
