@@ -349,7 +349,7 @@ fn old_copies_are_refused(shared_part: &str, claim: &str) {
     await_refusal_of_all_shards(&copies);
 }
 
-/// Both name the same replica, which has gone on in each.
+/// Both name the same replica.
 #[test]
 fn a_forced_cluster_refuses_the_journal_of_its_original() {
     let builder = Server::builder().listen(&[Admin, Peer]);

@@ -62,6 +62,10 @@ impl CopyCheck {
         self.me.get_or_init(|| me);
     }
 
+    pub(crate) fn claimant(&self) -> &Claimant {
+        &self.claimant
+    }
+
     /// Begins an opening of the shard whose part of the metadata is `meta`.
     pub(crate) fn identity(self: &Arc<Self>, meta: &Arc<dyn MetaStore>) -> Arc<Identity> {
         let node = Arc::new(OfNode(Arc::clone(self)));

@@ -36,6 +36,7 @@
 //! | `reconciler` | the loop above |
 //! | `server`, `served`, `storage` | serving shards, from opening to letting go; one such shard; its engines |
 //! | `replaced`, `server/without_journal` | nodes that return empty, and a shard whose replicas were on them |
+//! | `server/own_journal` | whether a replica has this cluster's journal, before its node leads |
 //! | `server/unused_journal` | a shard without local records, on a node that lacks a quorum of its replicas |
 //! | `moving` | calls to the leaders of shards from which partitions have moved |
 //! | `jobs` | the background jobs: following topics, moving partitions |

@@ -1,5 +1,6 @@
 //! The shards that this node serves: opening one, letting it go and handing it over. `reconciler` decides when.
 
+mod own_journal;
 mod unused_journal;
 mod without_journal;
 
@@ -26,6 +27,7 @@ use crate::replaced::AbsenceTracker;
 use crate::served::{JournalUse, Served, has_quorum, members};
 use crate::storage::{ShardStorage, accept_older_journal};
 use crate::takeover::write_term;
+use own_journal::Candidacy;
 
 /// How long a shard is still served after its move was announced.
 const NOTICE: Duration = Duration::from_millis(15);
@@ -153,8 +155,11 @@ impl ShardServer {
         let equal = term.equal.iter().copied().map(ReplicaId).collect();
         let floors = state.floors(shard);
         let options = thetis_replication::Options { equal, floors: floors.clone() };
-        let disk = self.local.replica_service.own(shard, term.epoch, &members, options)?;
         let guard = Guard { key: term_key(shard), version };
+        let (storage, epoch, replicas) = (&*self.storage, term.epoch, &plan.settled[..]);
+        let candidacy = Candidacy { storage, shard, epoch, term: &guard, replicas, state };
+        let service = &self.local.replica_service;
+        let disk = service.own_if(shard, epoch, &members, options, &|it| candidacy.check(it))?;
         let is_optional =
             self.storage.bookkeeper.is_some() && thetis_journal::is_blank(&*disk).unwrap_or(false);
         let journal_use = match (is_optional, has_quorum(shard, state)) {

@@ -142,7 +142,7 @@ pub(crate) fn is_bookkeeper_back(store: &Store) -> bool {
 }
 
 /// Whether an operator has accepted that the journal of the shard with the metadata `meta` may be older.
-fn may_be_older(meta: &dyn MetaStore) -> Result<bool, thetis_meta::MetaError> {
+pub(crate) fn may_be_older(meta: &dyn MetaStore) -> Result<bool, thetis_meta::MetaError> {
     Ok(meta.get(&OLDER_JOURNAL.key())?.is_some())
 }
 

@@ -1,5 +1,6 @@
 //! Tests of several nodes in one process.
 
+mod clones;
 mod counts;
 mod faults;
 mod invariants;

@@ -9,6 +9,7 @@ mod exchange;
 mod lock;
 mod os;
 mod place;
+mod read_only;
 mod reserve;
 #[cfg_attr(any(not(target_os = "linux"), feature = "portable"), path = "disk/no_ring.rs")]
 mod ring;
@@ -16,6 +17,8 @@ mod timer;
 
 pub use os::OsDisk;
 pub use place::Place;
+pub use read_only::ReadOnlyDisk;
+pub(crate) use read_only::read_only;
 pub use timer::{CallTimer, TimedCall};
 
 use std::any::Any;
@@ -127,7 +130,7 @@ pub trait Disk: Send + Sync {
     fn guard(&self, check: OwnerCheck) {
         let _ = check;
     }
-    /// Whether this is a [snapshot](crate::JournalSnapshot). A journal on it writes nothing, and is closed from the start.
+    /// Whether a journal on this disk writes nothing, and is closed from the start.
     fn is_read_only(&self) -> bool {
         false
     }

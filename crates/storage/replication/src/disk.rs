@@ -19,13 +19,13 @@ use crate::ids::{Member, ReplicaId};
 use crate::link;
 use crate::network::Network;
 use crate::peer::ReplicaSet;
+use crate::regroup;
 use crate::replica::{Replica, is_content};
 use crate::replicated_file::ReplicatedFile;
 use crate::replicator::{Limits, Options, Replicator, plain};
 use crate::space::check_fits;
 use crate::state_file::found;
 use crate::wire::{Change, Refusal};
-use crate::{regroup, repair};
 
 /// How long a handover waits for the followers that do not take over.
 const LEVEL_WAIT_MAX: Duration = Duration::from_millis(20);
@@ -75,21 +75,13 @@ pub struct ReplicatedDisk {
 impl ReplicatedDisk {
     pub(crate) fn open(
         replica: &Arc<Replica>,
+        node: u64,
         epoch: u64,
         replicas: &[Member],
-        mut options: Options,
+        options: Options,
         limits: Limits,
         network: Arc<dyn Network>,
     ) -> Result<Arc<ReplicatedDisk>, Refusal> {
-        let own = replica.id();
-        let Some(node) = replicas.iter().find(|member| member.id == own).map(|it| it.node) else {
-            let why = format!("{own} of this node is not among the shard's replicas");
-            return Err(Refusal::failed(why));
-        };
-        if repair::before_leading(replica, epoch, replicas, &options.floors, &network)? {
-            // The repair gave up a broken file, whose remains differ between replicas. So no replicas count as equal.
-            options.equal.clear();
-        }
         let local = Arc::clone(replica.disk());
         let replicator = Arc::new(Replicator {
             shard: replica.shard(),
@@ -124,7 +116,7 @@ impl ReplicatedDisk {
         for name in replicator.local.list()?.iter().filter(|name| is_content(name)) {
             replicator.names.lock().add(name);
         }
-        replicator.order.lock().own = Some(own);
+        replicator.order.lock().own = Some(replica.id());
         disk.replace(replicas)?;
         Ok(Arc::new(disk))
     }

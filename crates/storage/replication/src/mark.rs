@@ -30,17 +30,18 @@ pub struct Mark {
 /// The directory of a running replica has a foreign mark.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Foreign(String);
+struct ForeignMark(String);
 
 /// The number of the shard, and its cluster.
 type Fields = (u32, Mark);
 
 impl Mark {
-    /// Fails with [`Foreign`] if the mark on `disk` is not that of `shard` in this cluster. One that cannot be read passes.
+    /// Fails with [`ForeignMark`] if the mark on `disk` is not that of `shard` in this cluster. One that cannot be read passes.
     fn check(&self, shard: ShardId, disk: &dyn Disk) -> io::Result<()> {
         let (number, mark) = FILE.read::<Fields>(disk).ok().flatten().unzip();
         let found = Directory { mark, shard: number.map(ShardId), ..Directory::default() };
-        let foreign = found.objection(shard, self.cluster).map(|it| Foreign(refusal(shard, &it)));
+        let foreign =
+            found.objection(shard, self.cluster).map(|it| ForeignMark(refusal(shard, &it)));
         foreign.map_or(Ok(()), |it| Err(io::Error::other(it)))
     }
 
@@ -158,7 +159,7 @@ impl ReplicaService {
                     None => mark.renew(shard, disk, found.mark.as_ref()),
                 }
             }
-            Err(Ok(Foreign(why))) => replica.disown(why),
+            Err(Ok(ForeignMark(why))) => replica.disown(why),
             // The rest of the scrub reports a disk that fails.
             Err(Err(_)) => {}
         }

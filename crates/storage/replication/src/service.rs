@@ -26,7 +26,7 @@ use crate::replicator::{Limits, Options};
 use crate::scrub::Scrubber;
 use crate::space::Reporter;
 use crate::wire::{self, Change, Data, Receiver, Refusal, Request, Response};
-use crate::{regroup, remote};
+use crate::{regroup, remote, repair};
 
 /// Bytes read ahead: small messages arrive several at a time.
 const READ_BYTES: usize = 64 << 10;
@@ -35,6 +35,9 @@ const READ_BYTES: usize = 64 << 10;
 const FOLLOWER_READ_BYTES: usize = 256 << 10;
 
 type Directories = Box<dyn Fn(ShardId) -> io::Result<Arc<dyn Disk>> + Send + Sync>;
+
+/// Fails if the node must not lead with the journal in this directory.
+type JournalCheck<'a> = dyn Fn(&Arc<dyn Disk>) -> Result<(), Refusal> + 'a;
 
 /// The replicas that this node keeps of many shards.
 pub struct ReplicaService {
@@ -220,9 +223,40 @@ impl ReplicaService {
         replicas: &[Member],
         options: Options,
     ) -> Result<Arc<ReplicatedDisk>, Refusal> {
-        let limits = *self.limits.lock();
+        self.own_if(shard, epoch, replicas, options, &|_| Ok(()))
+    }
+
+    /// Like [`ReplicaService::own`], but calls `check` with the repaired directory, before any other replica is changed.
+    /// That is skipped if a leader has caught this replica up since the node started, and its end is not in doubt.
+    ///
+    /// # Errors
+    /// As [`ReplicaService::own`], and those of `check`.
+    pub fn own_if(
+        self: &Arc<Self>,
+        shard: ShardId,
+        epoch: u64,
+        replicas: &[Member],
+        mut options: Options,
+        check: &JournalCheck<'_>,
+    ) -> Result<Arc<ReplicatedDisk>, Refusal> {
+        let replica = self.replica(shard)?;
+        let own = replica.id();
+        let Some(node) = replicas.iter().find(|member| member.id == own).map(|it| it.node) else {
+            let why = format!("{own} of this node is not among the shard's replicas");
+            return Err(Refusal::failed(why));
+        };
         let network = Arc::clone(&self.network);
-        ReplicatedDisk::open(&self.replica(shard)?, epoch, replicas, options, limits, network)
+        let may_differ =
+            repair::before_leading(&replica, epoch, replicas, &options.floors, &network)?;
+        if may_differ {
+            // The repair gave up a broken file, whose remains differ between replicas. So no replicas count as equal.
+            options.equal.clear();
+        }
+        if may_differ || !replica.has_followed() {
+            check(replica.disk())?;
+        }
+        let limits = *self.limits.lock();
+        ReplicatedDisk::open(&replica, node, epoch, replicas, options, limits, network)
     }
 
     /// Serves one connection until the other side closes it, or is refused.

@@ -43,7 +43,7 @@ impl Stop {
 impl ReplicaService {
     /// Stops this node's replica of `shard` until the node restarts. If the node leads the shard, its disk
     /// [counts as stopped](crate::ReplicatedDisk::is_stopped).
-    pub fn stop(&self, shard: ShardId, why: &BrokenInvariant) {
+    pub fn stop(&self, shard: ShardId, why: &dyn Display) {
         match self.replica(shard) {
             Ok(replica) => replica.stop().set(why),
             Err(error) => tracing::error!(%shard, %why, %error, "there is no replica to stop"),

@@ -218,7 +218,8 @@ impl From<Seal> for Sealed {
 }
 
 impl Refusal {
-    pub(crate) fn failed(why: impl ToString) -> Refusal {
+    /// [`Refusal::Failed`] for this reason.
+    pub fn failed(why: impl ToString) -> Refusal {
         Refusal::Failed { why: why.to_string() }
     }
 }

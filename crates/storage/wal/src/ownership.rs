@@ -28,10 +28,10 @@ use thetis_types::sync::Mutex;
 pub use claim::{CLAIM_BYTES, Claim};
 pub use holder::{Claimant, ClusterClaims, file_identity};
 pub use owner::{ClaimPlace, Owner, Standing};
-pub use stamp_log::{Lineage, NAMES_MAX, NameBinding, Note};
+pub use stamp_log::{Lineage, NAMES_MAX, NameBinding, Note, OPENINGS_MAX};
 pub(crate) use stamp_log::{STAMP_LOG, StampLog};
 pub(crate) use stamps::Stamps;
-pub use stamps::{Expected, accepts_journal_loss, forget_stamps, unconfirm_stamps};
+pub use stamps::{Expected, accepts_journal_loss, check_journal, forget_stamps, unconfirm_stamps};
 
 const ID: Table<u128, OwnershipError> = Table::binary(&keyspace::STORE_ID);
 

@@ -15,7 +15,7 @@ use crate::{Error, Loss, keep_only, survival};
 const SHARD: ShardId = ShardId(0);
 
 /// Three nodes, and a topic in the first one's shard with the record "first" on all of them.
-fn three(place: &Place) -> [Started; 3] {
+pub(super) fn three(place: &Place) -> [Started; 3] {
     let first = place.start(11);
     make_topic(&first, 1);
     append(&stream(&[&first], 0), "first").unwrap();
@@ -24,11 +24,11 @@ fn three(place: &Place) -> [Started; 3] {
     nodes
 }
 
-fn appends(nodes: &[&Started], what: &str) {
+pub(super) fn appends(nodes: &[&Started], what: &str) {
     eventually("the shard takes records", || append(&stream(nodes, 0), what).ok());
 }
 
-fn copy_tree(from: &Path, to: &Path) {
+pub(super) fn copy_tree(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
         match entry.file_type().unwrap().is_dir() {

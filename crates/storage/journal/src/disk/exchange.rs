@@ -14,16 +14,16 @@ use crate::format::file;
 const STATE_FILES: &str = "copy";
 
 /// The last directory that was accepted at a path.
-pub(super) struct Accepted {
+pub(super) struct AcceptedDirectory {
     /// It is held, so no other one gets its id.
     directory: Mutex<Directory>,
     pub(super) owner_check: OnceLock<OwnerCheck>,
 }
 
-impl Accepted {
-    pub(super) fn new(directory: &Directory) -> io::Result<Accepted> {
+impl AcceptedDirectory {
+    pub(super) fn new(directory: &Directory) -> io::Result<AcceptedDirectory> {
         let directory = Mutex::new(Directory::hold(directory.path())?);
-        Ok(Accepted { directory, owner_check: OnceLock::new() })
+        Ok(AcceptedDirectory { directory, owner_check: OnceLock::new() })
     }
 
     /// Call before a file is opened or changed by its name.

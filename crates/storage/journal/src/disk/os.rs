@@ -25,7 +25,7 @@ use thetis_types::turn;
 
 use super::cold::{Cold, is_cached, try_rings};
 use super::device::Device;
-use super::exchange::Accepted;
+use super::exchange::AcceptedDirectory;
 use super::lock::Lock;
 use super::place::{Parent, Place};
 use super::reserve::Reserve;
@@ -48,7 +48,7 @@ pub struct OsDisk {
     /// `None` for a replica, whose files the journal does not check.
     parent: Option<Arc<Parent>>,
     /// Only for a replica.
-    accepted: Option<Accepted>,
+    accepted: Option<AcceptedDirectory>,
     direct: AtomicBool,
     mapped: AtomicBool,
     /// Whether the file system is copy-on-write. When such a disk is full, even overwriting allocated blocks fails, and doing
@@ -116,7 +116,7 @@ impl OsDisk {
     pub fn of_replica(path: impl AsRef<Path>) -> io::Result<OsDisk> {
         fs::create_dir_all(path.as_ref())?;
         let directory = Directory::at_path(path.as_ref())?;
-        let accepted = Some(Accepted::new(&directory)?);
+        let accepted = Some(AcceptedDirectory::new(&directory)?);
         Ok(OsDisk { accepted, ..OsDisk::over(None, directory)? })
     }
 
@@ -165,14 +165,14 @@ impl OsDisk {
 
     /// The directory, unless it is another store's.
     fn own(&self) -> io::Result<&Directory> {
-        self.accepted.as_ref().map_or(Ok(()), Accepted::check)?;
+        self.accepted.as_ref().map_or(Ok(()), AcceptedDirectory::check)?;
         Ok(&self.directory)
     }
 
     /// Like [`OsDisk::own`], for replacing or removing a file.
     fn own_to_change(&self) -> io::Result<&Directory> {
         let directory = self.own()?;
-        self.accepted.as_ref().map_or(Ok(()), Accepted::check_owner)?;
+        self.accepted.as_ref().map_or(Ok(()), AcceptedDirectory::check_owner)?;
         Ok(directory)
     }
 

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use thetis_os::Directory;
 use thetis_types::sync::Mutex;
 
-use crate::disk::{Disk, File, IoChoice, IoPath, Promise};
+use crate::disk::{Disk, File, IoChoice, IoPath, Promise, read_only};
 use crate::format::file::{self, FRAMES_AT, FileHeader, LIST};
 use crate::format::{BLOCK, Flaw, block_ceil, mem};
 use crate::recovery::examine::{read_footer, read_header};
@@ -152,10 +152,6 @@ fn removed(name: &str) -> impl Fn(io::Error) -> io::Error {
         )),
         _ => error,
     }
-}
-
-fn read_only<T>() -> io::Result<T> {
-    Err(ErrorKind::ReadOnlyFilesystem.into())
 }
 
 fn copy(from: &dyn File, to: &Path) -> io::Result<()> {

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use thetis_journal::disk::ReadOnlyDisk;
+use thetis_journal::{Disk, Journal, Options};
 use thetis_meta::{BinaryRecord, Key, MetaStore, Table, Write, keyspace};
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, StreamId};
 
 use super::{
-    Behind, Claimant, Identity, OwnershipError, Stamp, StampLog, read_id, write_id, write_record,
+    Behind, Claimant, Identity, OPENINGS_MAX, OwnershipError, Stamp, StampLog, read_id, write_id,
+    write_record,
 };
 use crate::{LogId, Position};
 
@@ -83,6 +86,29 @@ pub fn accepts_journal_loss(
     Ok(claimant.is_restore(stored.map_or(0, |record| record.restored)))
 }
 
+/// Compares the local journal on `disk` with the metadata, and changes neither. It costs as much as an open. Returns
+/// false if the journal has so many later openings that it no longer shows whether it had the confirmed stamp.
+///
+/// # Errors
+/// [`OwnershipError::Mismatch`] if the journal lacks the confirmed stamp; the disk or the metadata failed.
+pub fn check_journal(
+    disk: &Arc<dyn Disk>,
+    claimant: &Claimant,
+    meta: &dyn MetaStore,
+) -> Result<bool, OwnershipError> {
+    let record = STAMPS.get(meta, &key(LOCAL))?;
+    let Some(record) = record.filter(|it| !claimant.is_restore(it.restored)) else {
+        return Ok(true);
+    };
+    let opened = Journal::open(Arc::new(ReadOnlyDisk(Arc::clone(disk))), Options::default());
+    let log = StampLog::read(&opened.map_err(OwnershipError::unavailable)?.0);
+    let history = log.contents.lock().history.clone();
+    if record.is_missed_by(log.end(), &history) {
+        return Err(record.refusal("the journal", log.end()));
+    }
+    Ok(history.len() < OPENINGS_MAX || !record.is_forgotten_by(&history))
+}
+
 /// Fits `later`, a copy of the metadata, to a copy of the journal that was made between `earlier` and it: the stamps of that
 /// time are announced, but not confirmed.
 ///
@@ -126,13 +152,7 @@ impl Stamps {
         let is_older = record.is_missed_by(log.end(), &history);
         if is_older && expected != Expected::Older && !identity.claimant.is_restore(record.restored)
         {
-            let state = if log.end() == Offset(0) { "missing or empty" } else { "an older copy" };
-            return Err(OwnershipError::Mismatch(format!(
-                "{what} is {state}: it lacks generation {} of the metadata. Put the current journal back, or restore \
-                 both from one backup. To go on without its newer records, whose offsets are then used again, set \
-                 data.restored to a new name",
-                record.confirmed.generation
-            )));
+            return Err(record.refusal(what, log.end()));
         }
         let last = history.last().copied().unwrap_or_default();
         let is_restored = last.generation > record.announced;
@@ -215,9 +235,22 @@ impl Stamps {
 impl StampRecord {
     /// Whether a journal lacks the confirmed stamp, if its log 0 ends at `end` and has these last stamps.
     fn is_missed_by(&self, end: Offset, history: &[Stamp]) -> bool {
-        let is_forgotten =
-            history.first().is_none_or(|it| self.confirmed.generation < it.generation);
-        end < self.end || !is_forgotten && !history.iter().any(|it| it.covers(self.confirmed))
+        let has_it = history.iter().any(|it| it.covers(self.confirmed));
+        end < self.end || !self.is_forgotten_by(history) && !has_it
+    }
+
+    fn is_forgotten_by(&self, history: &[Stamp]) -> bool {
+        history.first().is_none_or(|it| self.confirmed.generation < it.generation)
+    }
+
+    /// The error for a journal that lacks the confirmed stamp, and whose log 0 ends at `end`.
+    fn refusal(&self, what: &str, end: Offset) -> OwnershipError {
+        let state = if end == Offset(0) { "missing or empty" } else { "an older copy" };
+        OwnershipError::Mismatch(format!(
+            "{what} is {state}: it lacks generation {} of the metadata. Put the current journal back, or restore both from \
+             one backup. To go on without its newer records, whose offsets are then used again, set data.restored to a new name",
+            self.confirmed.generation
+        ))
     }
 
     /// Needs no condition: the directory's lock or the shard's term keeps other writers out.
