@@ -28,6 +28,8 @@ pub(crate) const ECHO: PeerCall<Vec<u8>, Vec<u8>> = PeerCall(6, PhantomData);
 pub(crate) const LEASE_AGE: PeerCall<(), LeaseAge> = PeerCall(7, PhantomData);
 /// How often the node's backup of the metadata has reached the bucket.
 pub(crate) const BACKUP_ROUNDS: PeerCall<(), BackupRounds> = PeerCall(8, PhantomData);
+/// The stamps of the node's replica of a shard.
+pub(crate) const STAMPS: PeerCall<StampsRequest, ReplicaStamps> = PeerCall(9, PhantomData);
 
 /// A kind of call. The numbers are sent on the wire, so they are never reused; zero is reserved. A call may arrive
 /// twice, so it must change nothing.
@@ -180,6 +182,21 @@ pub(crate) struct BackupRounds {
     pub(crate) rounds: u64,
 }
 
+/// The request of [`STAMPS`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StampsRequest {
+    pub(crate) shard: u32,
+}
+
+/// The response of [`STAMPS`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct ReplicaStamps {
+    pub(crate) replica: u64,
+    pub(crate) stamps: Vec<(u64, u64)>,
+}
+
+impl JsonMessage for StampsRequest {}
+impl JsonMessage for ReplicaStamps {}
 impl JsonMessage for BackupRounds {}
 impl JsonMessage for LeaseAge {}
 impl JsonMessage for LoadReport {}

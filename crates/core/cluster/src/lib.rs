@@ -356,6 +356,7 @@ impl Cluster {
         self.catalog().set_view(self.reconciler.view_of(&state));
         takeover::fence_own(&self.local, &state);
         self.reconciler.time_keeper.share_time();
+        server::share_stamps(&self.local);
         moving::share_parts(&self.local, self.catalog());
         announce::share_announcements(&self.local, self.catalog());
         retry(keep_waiting, || recovered::found_shards(&self.local))?;

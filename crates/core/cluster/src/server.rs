@@ -28,6 +28,7 @@ use crate::served::{JournalUse, Served, has_quorum, members};
 use crate::storage::{ShardStorage, accept_older_journal};
 use crate::takeover::write_term;
 use own_journal::Candidacy;
+pub(crate) use own_journal::share_stamps;
 
 /// How long a shard is still served after its move was announced.
 const NOTICE: Duration = Duration::from_millis(15);
@@ -156,10 +157,11 @@ impl ShardServer {
         let floors = state.floors(shard);
         let options = thetis_replication::Options { equal, floors: floors.clone() };
         let guard = Guard { key: term_key(shard), version };
-        let (storage, epoch, replicas) = (&*self.storage, term.epoch, &plan.settled[..]);
-        let candidacy = Candidacy { storage, shard, epoch, term: &guard, replicas, state };
-        let service = &self.local.replica_service;
-        let disk = service.own_if(shard, epoch, &members, options, &|it| candidacy.check(it))?;
+        let (storage, replicas) = (&*self.storage, &plan.settled[..]);
+        let candidacy = Candidacy { storage, shard, term: &guard, replicas, state };
+        let check = |disk: &_| candidacy.check(disk);
+        let disk =
+            self.local.replica_service.own_if(shard, term.epoch, &members, options, &check)?;
         let is_optional =
             self.storage.bookkeeper.is_some() && thetis_journal::is_blank(&*disk).unwrap_or(false);
         let journal_use = match (is_optional, has_quorum(shard, state)) {

@@ -5,11 +5,13 @@
 //! |---|---|
 //! | `holder` | which directory and process a claim belongs to |
 //! | `stamp_log` | the entries of a journal's log 0 |
+//! | `history` | the stamps of a journal that is not open |
 //! | `stamps` | comparing a journal with the metadata, and advancing both |
 //! | `claim` | the bytes of a claim, and its metadata record |
 //! | `owner` | comparing a shared part with the metadata, and proving ownership of it |
 
 mod claim;
+mod history;
 mod holder;
 mod owner;
 mod stamp_log;
@@ -26,9 +28,10 @@ use thetis_types::clock::{Clock, Entropy};
 use thetis_types::sync::Mutex;
 
 pub use claim::{CLAIM_BYTES, Claim};
+pub use history::StampHistory;
 pub use holder::{Claimant, ClusterClaims, file_identity};
 pub use owner::{ClaimPlace, Owner, Standing};
-pub use stamp_log::{Lineage, NAMES_MAX, NameBinding, Note, OPENINGS_MAX};
+pub use stamp_log::{Lineage, NAMES_MAX, NameBinding, Note};
 pub(crate) use stamp_log::{STAMP_LOG, StampLog};
 pub(crate) use stamps::Stamps;
 pub use stamps::{Expected, accepts_journal_loss, check_journal, forget_stamps, unconfirm_stamps};

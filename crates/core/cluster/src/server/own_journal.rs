@@ -7,22 +7,17 @@ use thetis_journal::Disk;
 use thetis_meta::Guard;
 use thetis_replication::{Refusal, fences_needed};
 use thetis_types::ShardId;
-use thetis_wal::ownership::{OPENINGS_MAX, OwnershipError, check_journal};
+use thetis_wal::ownership::{OwnershipError, StampHistory, check_journal};
 
-use crate::identity::fence_node;
+use crate::calls::{ReplicaStamps, STAMPS, StampsRequest};
 use crate::local::LocalNode;
 use crate::records::{ReplicaRecord, State};
 use crate::storage::{ShardStorage, may_be_older};
-
-/// A replica that is this many epochs after the last report is far ahead of the metadata. A sound one may be a few epochs
-/// after it, because leaders can fail before they report. Each opening that a journal remembers has had its own epoch.
-const FAR_AHEAD_EPOCHS: u64 = OPENINGS_MAX as u64 / 2;
 
 /// A term that metadata has given to this node.
 pub(super) struct Candidacy<'a> {
     pub(super) storage: &'a ShardStorage,
     pub(super) shard: ShardId,
-    pub(super) epoch: u64,
     pub(super) term: &'a Guard,
     pub(super) replicas: &'a [ReplicaRecord],
     pub(super) state: &'a State,
@@ -40,8 +35,8 @@ impl Candidacy<'_> {
             return Ok(());
         }
         match check_journal(disk, self.storage.copies.claimant(), &*meta) {
-            Ok(true) => Ok(()),
-            Ok(false) => self.check_far_ahead(),
+            Ok(None) => Ok(()),
+            Ok(Some(newer)) => self.compare_with_others(&newer),
             Err(OwnershipError::Mismatch(why)) => Err(self.stop(&format!(
                 "if its directory is from a clone of the cluster, move it away and restart the node. Otherwise {why}"
             ))),
@@ -49,34 +44,38 @@ impl Candidacy<'_> {
         }
     }
 
-    /// After a restore of the metadata, a quorum of the replicas is ahead of it. A clone's replica is ahead by itself.
-    fn check_far_ahead(&self) -> Result<(), Refusal> {
-        let Candidacy { shard, epoch, replicas, state, .. } = *self;
-        let far_ahead = state.floors(shard).quorum.epoch + FAR_AHEAD_EPOCHS;
-        let (mut not_ahead, mut silent) = (0, 0);
-        for named in replicas.iter().filter(|it| it.node != self.local().me) {
-            let ask = || fence_node(self.local(), named.node, replicas, shard, epoch, state).ok();
-            match state.alive.contains(&named.node).then(ask).flatten() {
-                Some((found, reach)) if found == *named && reach.epoch < far_ahead => {
-                    not_ahead += 1
-                }
-                Some(_) => {}
+    /// For a journal that is newer than the metadata. It leads unless the replicas that differ from it may be enough for a
+    /// takeover. Those have all that was acknowledged, so it is safe to leave the shard to them.
+    fn compare_with_others(&self, own: &StampHistory) -> Result<(), Refusal> {
+        let (mut differing, mut silent) = (0, 0);
+        for named in self.replicas.iter().filter(|it| it.node != self.local().me) {
+            match self.ask(named.node) {
+                Some(found) if found.replica != named.copy => {}
+                Some(found) if own.agrees_with(&StampHistory::from_pairs(&found.stamps)) => {}
+                Some(_) => differing += 1,
                 None => silent += 1,
             }
         }
-        let enough = fences_needed(replicas.len());
-        if not_ahead >= enough {
+        let enough = fences_needed(self.replicas.len());
+        if differing >= enough {
             Err(self.stop(
-                "its journal is far newer than the metadata and the other replicas, which go on without it. It is from a clone of \
-                 the cluster, or they are from backups. Move its directory away before you restart the node",
+                "its journal is newer than the metadata, and differs from the other replicas, which go on without it. It is from a \
+                 clone of the cluster, or they are from old backups. Move its directory away before you restart the node",
             ))
-        } else if not_ahead + silent >= enough {
+        } else if differing + silent >= enough {
             Err(Refusal::failed(
-                "the journal is far newer than the metadata, and too few other replicas respond to compare it; start their nodes",
+                "the journal is newer than the metadata, and too few other replicas confirm it. Start their nodes. If that does \
+                 not help, and no directory is from a clone of the cluster, set data.restored to a new name",
             ))
         } else {
             Ok(())
         }
+    }
+
+    fn ask(&self, node: u32) -> Option<ReplicaStamps> {
+        let peer = self.state.nodes.get(&node).filter(|_| self.state.alive.contains(&node))?.peer();
+        let request = StampsRequest { shard: self.shard.0 };
+        STAMPS.send(&self.local().replica_service, &peer, request).ok()
     }
 
     /// Stops the replica, which would otherwise win the next takeover too.
@@ -88,4 +87,14 @@ impl Candidacy<'_> {
         }
         Refusal::failed(why)
     }
+}
+
+/// From now on other nodes can ask for the stamps of this node's replicas.
+pub(crate) fn share_stamps(local: &LocalNode) {
+    let service = Arc::downgrade(&local.replica_service);
+    STAMPS.serve(&local.replica_service, move |request| {
+        let (service, shard) = (service.upgrade()?, ShardId(request.shard));
+        let (history, _) = StampHistory::read(&service.disk_of(shard)?).ok()?;
+        Some(ReplicaStamps { replica: service.id(shard).ok()?.0, stamps: history.to_pairs() })
+    });
 }

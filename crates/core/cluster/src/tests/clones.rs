@@ -25,9 +25,9 @@ fn stop(place: &Place, nodes: [Started; 3]) {
     NAMES.into_iter().for_each(|name| place.await_stopped(name));
 }
 
-fn copy_metadata(from: &Place) -> Place {
+fn copy_metadata(from: &Place, seed: u64) -> Place {
     let mut copy = Place::new();
-    copy.environment.entropy = Arc::new(SeededEntropy::new(2));
+    copy.environment.entropy = Arc::new(SeededEntropy::new(seed));
     for item in items(&*from.environment.meta, Key::root()).map(Result::unwrap) {
         if (1..=3).all(|node| item.key != alive_key(node)) {
             let _ = copy.environment.meta.write(Write::put(item.key, item.stored.value)).unwrap();
@@ -60,15 +60,20 @@ fn records(nodes: &[&Started]) -> Vec<String> {
 fn original_and_copy() -> (Place, Place) {
     let original = Place::new();
     stop(&original, three(&original));
-    let copy = copy_metadata(&original);
+    let copy = copy_metadata(&original, 2);
     (original, copy)
 }
 
-fn gets_directory_of_clone(openings: usize, refusal: &str) {
-    let (own, clone) = original_and_copy();
+/// With `is_restored`, the cluster also gets back its metadata from before the two parted.
+fn gets_directory_of_clone(openings: usize, is_restored: bool, refusal: &str) {
+    let (mut own, clone) = original_and_copy();
+    let backup = copy_metadata(&own, 3).environment;
     NAMES.into_iter().for_each(|name| copy_tree(&own.directory(name), &clone.directory(name)));
     go_on(&own, 0, "own");
     go_on(&clone, openings, "foreign");
+    if is_restored {
+        own.environment = backup;
+    }
     let end = |name: &u64| extent(&OsDisk::existing(journal(&clone, *name)).unwrap()).unwrap().end;
     let wrong = NAMES.into_iter().max_by_key(end).unwrap();
     fs::remove_dir_all(journal(&own, wrong)).unwrap();
@@ -85,12 +90,17 @@ fn gets_directory_of_clone(openings: usize, refusal: &str) {
 
 #[test]
 fn the_replica_of_a_clone_replaces_no_other() {
-    gets_directory_of_clone(8, "if its directory is from a clone");
+    gets_directory_of_clone(8, false, "if its directory is from a clone");
 }
 
 #[test]
 fn the_replica_of_a_long_running_clone_replaces_no_other() {
-    gets_directory_of_clone(24, "is far newer than the metadata");
+    gets_directory_of_clone(24, false, "too few other replicas confirm it");
+}
+
+#[test]
+fn the_replica_of_a_clone_replaces_no_other_after_a_restore_of_the_metadata() {
+    gets_directory_of_clone(8, true, "too few other replicas confirm it");
 }
 
 #[test]

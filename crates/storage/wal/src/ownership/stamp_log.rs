@@ -22,7 +22,7 @@ const HEADER_BYTES: usize = 41;
 const ROW_BYTES: usize = 17;
 
 /// Openings whose last stamps are kept.
-pub const OPENINGS_MAX: usize = 16;
+const OPENINGS_MAX: usize = 16;
 /// Notes about whole streams that are kept.
 const EVENTS_MAX: usize = 2_048;
 /// Names of topics that are kept.

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use thetis_journal::disk::ReadOnlyDisk;
-use thetis_journal::{Disk, Journal, Options};
+use thetis_journal::Disk;
 use thetis_meta::{BinaryRecord, Key, MetaStore, Table, Write, keyspace};
 use thetis_types::sync::Mutex;
 use thetis_types::{Offset, StreamId};
 
 use super::{
-    Behind, Claimant, Identity, OPENINGS_MAX, OwnershipError, Stamp, StampLog, read_id, write_id,
+    Behind, Claimant, Identity, OwnershipError, Stamp, StampHistory, StampLog, read_id, write_id,
     write_record,
 };
 use crate::{LogId, Position};
@@ -86,8 +85,8 @@ pub fn accepts_journal_loss(
     Ok(claimant.is_restore(stored.map_or(0, |record| record.restored)))
 }
 
-/// Compares the local journal on `disk` with the metadata, and changes neither. It costs as much as an open. Returns
-/// false if the journal has so many later openings that it no longer shows whether it had the confirmed stamp.
+/// Compares the local journal on `disk` with the metadata, and changes neither. Returns its stamps if they are newer than the
+/// metadata, which then cannot tell this journal from that of a clone.
 ///
 /// # Errors
 /// [`OwnershipError::Mismatch`] if the journal lacks the confirmed stamp; the disk or the metadata failed.
@@ -95,18 +94,17 @@ pub fn check_journal(
     disk: &Arc<dyn Disk>,
     claimant: &Claimant,
     meta: &dyn MetaStore,
-) -> Result<bool, OwnershipError> {
-    let record = STAMPS.get(meta, &key(LOCAL))?;
-    let Some(record) = record.filter(|it| !claimant.is_restore(it.restored)) else {
-        return Ok(true);
-    };
-    let opened = Journal::open(Arc::new(ReadOnlyDisk(Arc::clone(disk))), Options::default());
-    let log = StampLog::read(&opened.map_err(OwnershipError::unavailable)?.0);
-    let history = log.contents.lock().history.clone();
-    if record.is_missed_by(log.end(), &history) {
-        return Err(record.refusal("the journal", log.end()));
+) -> Result<Option<StampHistory>, OwnershipError> {
+    let record = STAMPS.get(meta, &key(LOCAL))?.unwrap_or_default();
+    if claimant.is_restore(record.restored) {
+        return Ok(None);
     }
-    Ok(history.len() < OPENINGS_MAX || !record.is_forgotten_by(&history))
+    let (history, end) = StampHistory::read(disk)?;
+    if record.is_missed_by(end, &history.0) {
+        return Err(record.refusal("the journal", end));
+    }
+    let is_newer = history.0.last().is_some_and(|it| it.generation > record.announced);
+    Ok(is_newer.then_some(history))
 }
 
 /// Fits `later`, a copy of the metadata, to a copy of the journal that was made between `earlier` and it: the stamps of that
@@ -235,12 +233,9 @@ impl Stamps {
 impl StampRecord {
     /// Whether a journal lacks the confirmed stamp, if its log 0 ends at `end` and has these last stamps.
     fn is_missed_by(&self, end: Offset, history: &[Stamp]) -> bool {
-        let has_it = history.iter().any(|it| it.covers(self.confirmed));
-        end < self.end || !self.is_forgotten_by(history) && !has_it
-    }
-
-    fn is_forgotten_by(&self, history: &[Stamp]) -> bool {
-        history.first().is_none_or(|it| self.confirmed.generation < it.generation)
+        let is_forgotten =
+            history.first().is_none_or(|it| self.confirmed.generation < it.generation);
+        end < self.end || !is_forgotten && !history.iter().any(|it| it.covers(self.confirmed))
     }
 
     /// The error for a journal that lacks the confirmed stamp, and whose log 0 ends at `end`.
