@@ -6,6 +6,7 @@ Reads the name of a step from each line of its input, and prints `done` after ea
 import sys
 from types import SimpleNamespace
 
+import pulsar
 from confluent_kafka import KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
@@ -13,7 +14,7 @@ import pulsar_wire as wire
 from released import expect
 from released_common import WAIT_S, eventually
 from released_protocols import check_access, group_member, kafka_settings, read, results, send, write_access
-from released_pulsar import connected
+from released_pulsar import connected, pulsar_client
 
 NODE = SimpleNamespace(kafka=sys.argv[1], sasl=sys.argv[2], pulsar=sys.argv[3])
 NODE_COUNT = int(sys.argv[4])
@@ -117,6 +118,18 @@ def acknowledge(partition, count):
     subscriber.request(wire.CLOSE_CONSUMER)
 
 
+def delivered_until(value, partition):
+    """Publishes `value`, and reads the subscription up to it. The partition may be moving, which only a real client follows."""
+    client, topic = pulsar_client(NODE), f"events-partition-{partition}"
+    client.create_producer(topic).send(value.encode())
+    subscriber, values = client.subscribe(topic, "s", initial_position=pulsar.InitialPosition.Earliest), []
+    while value not in values:
+        values.append(subscriber.receive(WAIT_S * 1000).data().decode())
+    client.close()
+    # After a move, it gets again what it has not acknowledged.
+    return list(dict.fromkeys(values))
+
+
 def replicate():
     """All replicas have what was written before: each shard has one journal."""
     results(admin.create_topics([NewTopic("everywhere", len(PARTITIONS), config={"min.insync.replicas": "3"})]))
@@ -189,10 +202,7 @@ def check():
     update("later")
 
     for partition in PARTITIONS:
-        publish(partition, "later")
-        subscriber, values = subscribe(partition), []
-        while "later" not in values:
-            values += subscriber.values(1)
+        values = delivered_until("later", partition)
         # Its acknowledgement of `waiting` is in the same shard as `missed`.
         possible = [["waiting", "later"]] + [["later"]] * kept.is_behind
         expect(values in possible, True, f"the subscription delivers {values}")
