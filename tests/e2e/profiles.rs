@@ -165,8 +165,9 @@ const LAG_MAX_MIB: u64 = 16;
 
 /// While the object store is away, topics of the journal go on, one that is copied to its bound; the
 /// others wait. Afterwards all catch up, and nothing is lost or doubled.
+/// It runs alone, because s3s-fs switches threads for each 4 KiB: on a busy machine, a large read misses its deadline.
 #[test]
-#[ignore = "ci: nightly, s3"]
+#[ignore = "ci: nightly, s3, alone"]
 fn objects_away_under_load() {
     let mut objects = S3Server::start();
     let lag_max = format!("{LAG_MAX_MIB}MiB");
