@@ -72,12 +72,17 @@ impl Shared {
                 None => return Ok(Some(now)),
             }
         }
-        if record.state == ObjectState::Abandoned {
+        if record.state == ObjectState::Abandoned && !record.logs.is_empty() {
             record.logs = self.still_naming(object, &record.logs)?;
             if !record.logs.is_empty() {
                 record.state = ObjectState::Named;
-                self.replace(object, version, &record)?;
                 self.unclaimed.lock().insert(object);
+            }
+            // SUBTLE: also if no log is left. Nothing fences the index record of a merge. If it came
+            // after the deletion and made the object named, the sources would be deleted too.
+            match self.replace(object, version, &record)? {
+                Some(next) => version = next,
+                None => return Ok(Some(now)),
             }
         }
         if record.state == ObjectState::Named {

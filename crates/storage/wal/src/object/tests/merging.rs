@@ -156,3 +156,35 @@ fn a_merge_leaves_no_head_for_a_log_without_entries() {
     wal.shared.save(&[wal.shared.known(LogId(7)).unwrap()], &merged).unwrap();
     assert!(world.meta.get(&record::head_key(LogId(7))).unwrap().is_none());
 }
+
+#[test]
+fn sources_stay_when_a_merge_is_published_after_its_object_was_deleted() {
+    let world = World::new(1);
+    let (wal, owner) = merged(&world, 20);
+    // Back to the moment at which its writer is killed, with the index record on its way.
+    let object = merged_objects(&wal, &owner)[0];
+    let (named, version) = wal.shared.object_record(object).unwrap().unwrap();
+    let prepared = record::ObjectRecord { state: record::ObjectState::Prepared, ..named };
+    wal.shared.replace(object, version, &prepared).unwrap().unwrap();
+    drop((owner, wal));
+    let records = thetis_meta::items(&*world.meta, record::records_of(LogId(1)));
+    let late = records.map(Result::unwrap).find(|item| {
+        let record = record::IndexRecord::decode(&item.stored.value, LogId(1)).unwrap();
+        record.pieces[0].object == object
+    });
+    let late = late.unwrap();
+    let _ = world.meta.write(Write::delete(late.key.clone())).unwrap();
+
+    // This one does not merge them again.
+    let wal = world.open_with(Options { round_bytes_max: 0, ..at_once() }).unwrap();
+    world.clock.advance(at_once().abandoned_after);
+    wal.reclaim().unwrap();
+    assert!(world.objects.head(&object.key()).unwrap().is_none());
+    drop(wal);
+    let _ = world.meta.write(Write::put(late.key, late.stored.value)).unwrap();
+
+    let wal = world.open_with(Options { round_bytes_max: 0, ..at_once() }).unwrap();
+    world.collect_all(&wal.shared).unwrap();
+    Owner::new(&wal, 1, 1).check(0);
+    world.check_verified();
+}
