@@ -5,8 +5,8 @@ mod unused_journal;
 mod without_journal;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use thetis_catalog::Catalog;
@@ -27,7 +27,7 @@ use crate::replaced::AbsenceTracker;
 use crate::served::{JournalUse, Served, has_quorum, members};
 use crate::storage::{ShardStorage, accept_older_journal};
 use crate::takeover::write_term;
-use own_journal::Candidacy;
+use own_journal::OwnJournalCheck;
 pub(crate) use own_journal::share_stamps;
 
 /// How long a shard is still served after its move was announced.
@@ -47,6 +47,8 @@ pub struct ShardServer {
     served: Mutex<BTreeMap<ShardId, Arc<Served>>>,
     /// Shards that a thread is busy with.
     pub(crate) busy: Mutex<BTreeSet<ShardId>>,
+    /// For [`OwnJournalCheck`].
+    first_silence: OnceLock<Duration>,
 }
 
 impl ShardServer {
@@ -64,6 +66,7 @@ impl ShardServer {
             past: Mutex::new(past_terms(&local.state(), local.me)),
             served: Mutex::default(),
             busy: Mutex::default(),
+            first_silence: OnceLock::new(),
         })
     }
 
@@ -158,8 +161,10 @@ impl ShardServer {
         let options = thetis_replication::Options { equal, floors: floors.clone() };
         let guard = Guard { key: term_key(shard), version };
         let (storage, replicas) = (&*self.storage, &plan.settled[..]);
-        let candidacy = Candidacy { storage, shard, term: &guard, replicas, state };
-        let check = |disk: &_| candidacy.check(disk);
+        let first_silence = &self.first_silence;
+        let check =
+            OwnJournalCheck { storage, shard, term: &guard, replicas, state, first_silence };
+        let check = |disk: &_| check.run(disk);
         let disk =
             self.local.replica_service.own_if(shard, term.epoch, &members, options, &check)?;
         let is_optional =

@@ -1,42 +1,53 @@
 //! Checks that a replica has this cluster's journal, before its node leads and so replaces the other replicas (invariant
 //! OWN-PARTS). A replica of a clone of the cluster has the same mark and the same id, and may win a takeover.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use thetis_journal::Disk;
 use thetis_meta::Guard;
 use thetis_replication::{Refusal, fences_needed};
 use thetis_types::ShardId;
-use thetis_wal::ownership::{OwnershipError, StampHistory, check_journal};
+use thetis_wal::ownership::{OwnershipError, StampHistory, accepts_journal_loss, check_journal};
 
 use crate::calls::{ReplicaStamps, STAMPS, StampsRequest};
 use crate::local::LocalNode;
 use crate::records::{ReplicaRecord, State};
 use crate::storage::{ShardStorage, may_be_older};
 
-/// A term that metadata has given to this node.
-pub(super) struct Candidacy<'a> {
+/// How long a node waits for all replicas, before a quorum may confirm its journal. Nodes do not start at the same moment.
+const SILENCE_WAIT: Duration = Duration::from_secs(15);
+
+/// The check for a term that metadata has given to this node.
+pub(super) struct OwnJournalCheck<'a> {
     pub(super) storage: &'a ShardStorage,
     pub(super) shard: ShardId,
     pub(super) term: &'a Guard,
     pub(super) replicas: &'a [ReplicaRecord],
     pub(super) state: &'a State,
+    /// When this node first missed the stamps of another, by the monotonic clock.
+    pub(super) first_silence: &'a OnceLock<Duration>,
 }
 
-impl Candidacy<'_> {
+impl OwnJournalCheck<'_> {
     fn local(&self) -> &LocalNode {
         &self.storage.local
     }
 
     /// Fails unless the node may lead with the journal on `disk`.
-    pub(super) fn check(&self, disk: &Arc<dyn Disk>) -> Result<(), Refusal> {
+    pub(super) fn run(&self, disk: &Arc<dyn Disk>) -> Result<(), Refusal> {
         let meta = self.local().shard_meta(self.shard, None);
+        // The operator has chosen this replica, and abandoned the others.
         if may_be_older(&*meta).map_err(Refusal::failed)? {
             return Ok(());
         }
-        match check_journal(disk, self.storage.copies.claimant(), &*meta) {
+        let claimant = self.storage.copies.claimant();
+        match check_journal(disk, claimant, &*meta) {
             Ok(None) => Ok(()),
-            Ok(Some(newer)) => self.compare_with_others(&newer),
+            Ok(Some(unconfirmed)) => {
+                let is_declared = accepts_journal_loss(claimant, &*meta).map_err(Refusal::failed)?;
+                self.compare_with_others(&unconfirmed, is_declared)
+            }
             Err(OwnershipError::Mismatch(why)) => Err(self.stop(&format!(
                 "if its directory is from a clone of the cluster, move it away and restart the node. Otherwise {why}"
             ))),
@@ -44,32 +55,40 @@ impl Candidacy<'_> {
         }
     }
 
-    /// For a journal that is newer than the metadata. It leads unless the replicas that differ from it may be enough for a
-    /// takeover. Those have all that was acknowledged, so it is safe to leave the shard to them.
-    fn compare_with_others(&self, own: &StampHistory) -> Result<(), Refusal> {
-        let (mut differing, mut silent) = (0, 0);
+    /// For a journal that the metadata does not confirm. No majority decides which of two pasts is the cluster's: a replica that
+    /// has lagged since the cloning agrees with both, and several directories may be the clone's.
+    fn compare_with_others(&self, own: &StampHistory, is_declared: bool) -> Result<(), Refusal> {
+        let (mut differing, mut silent) = (Vec::new(), 0);
         for named in self.replicas.iter().filter(|it| it.node != self.local().me) {
             match self.ask(named.node) {
                 Some(found) if found.replica != named.copy => {}
                 Some(found) if own.agrees_with(&StampHistory::from_pairs(&found.stamps)) => {}
-                Some(_) => differing += 1,
+                Some(_) => differing.push(named.node),
                 None => silent += 1,
             }
         }
-        let enough = fences_needed(self.replicas.len());
-        if differing >= enough {
-            Err(self.stop(
-                "its journal is newer than the metadata, and differs from the other replicas, which go on without it. It is from a \
-                 clone of the cluster, or they are from old backups. Move its directory away before you restart the node",
-            ))
-        } else if differing + silent >= enough {
-            Err(Refusal::failed(
-                "the journal is newer than the metadata, and too few other replicas confirm it. Start their nodes. If that does \
-                 not help, and no directory is from a clone of the cluster, set data.restored to a new name",
-            ))
-        } else {
-            Ok(())
+        if !differing.is_empty() {
+            return Err(Refusal::failed(format!(
+                "the metadata does not confirm the journal of node {}, which has another past than those of the nodes {differing:?}. \
+                 Nothing was changed. Stop each node whose directory is from a clone of the cluster or out of date, move \
+                 journal-{} away, and start it. If too few replicas remain, run `thetis cluster elect --force`",
+                self.local().me,
+                self.shard.0,
+            )));
         }
+        let are_too_few = silent >= fences_needed(self.replicas.len()) && !is_declared;
+        if are_too_few || silent > 0 && !self.has_waited() {
+            return Err(Refusal::failed(
+                "the metadata does not confirm the journal, and too few other replicas do. Start their nodes. If that does \
+                 not help, and no directory is from a clone of the cluster, set data.restored to a new name",
+            ));
+        }
+        Ok(())
+    }
+
+    fn has_waited(&self) -> bool {
+        let now = self.local().now();
+        now >= *self.first_silence.get_or_init(|| now) + SILENCE_WAIT
     }
 
     fn ask(&self, node: u32) -> Option<ReplicaStamps> {

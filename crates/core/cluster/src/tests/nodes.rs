@@ -22,7 +22,7 @@ use thetis_types::{Durability, Entry, EntryFormat, Offset, ShardId};
 
 use crate::load::LoadReports;
 use crate::records::{NodeRecord, State};
-use crate::{Boot, Cluster, Options};
+use crate::{Boot, Claimant, Cluster, Options};
 
 /// The real time, and what a test has added to it.
 pub(crate) struct RealClock {
@@ -60,6 +60,8 @@ pub(crate) struct Place {
     /// For the nodes that start from now on.
     pub(crate) boot: Boot,
     pub(crate) has_external_metadata: bool,
+    /// The setting `data.restored`.
+    pub(crate) restored: &'static str,
 }
 
 impl Place {
@@ -77,6 +79,7 @@ impl Place {
             time,
             boot,
             has_external_metadata: false,
+            restored: "",
         }
     }
 
@@ -126,7 +129,10 @@ impl Place {
             is_founder: true,
             has_external_metadata: self.has_external_metadata,
             boot: Some(self.boot.clone()),
-            claimant: Default::default(),
+            claimant: match self.restored {
+                "" => Claimant::default(),
+                restored => Claimant::at(&self.directory(name), restored),
+            },
             node: Node {
                 id: 0,
                 kafka,

@@ -85,26 +85,28 @@ pub fn accepts_journal_loss(
     Ok(claimant.is_restore(stored.map_or(0, |record| record.restored)))
 }
 
-/// Compares the local journal on `disk` with the metadata, and changes neither. Returns its stamps if they are newer than the
-/// metadata, which then cannot tell this journal from that of a clone.
+/// Compares the local journal on `disk` with the metadata, and changes neither. Returns its stamps if the metadata cannot tell
+/// this journal from that of a clone: they are newer, or they lack the confirmed stamp and the operator has accepted that.
 ///
 /// # Errors
-/// [`OwnershipError::Mismatch`] if the journal lacks the confirmed stamp; the disk or the metadata failed.
+/// [`OwnershipError::Mismatch`] if the journal lacks the confirmed stamp otherwise; the disk or the metadata failed.
 pub fn check_journal(
     disk: &Arc<dyn Disk>,
     claimant: &Claimant,
     meta: &dyn MetaStore,
 ) -> Result<Option<StampHistory>, OwnershipError> {
     let record = STAMPS.get(meta, &key(LOCAL))?.unwrap_or_default();
-    if claimant.is_restore(record.restored) {
-        return Ok(None);
-    }
-    let (history, end) = StampHistory::read(disk)?;
-    if record.is_missed_by(end, &history.0) {
+    let is_declared = claimant.is_restore(record.restored);
+    let (history, end) = match StampHistory::read(disk) {
+        // Only a real open can give up the files that a journal lacks.
+        Err(_) if is_declared => return Ok(None),
+        read => read?,
+    };
+    let is_older = record.is_missed_by(end, &history.0);
+    if is_older && !is_declared {
         return Err(record.refusal("the journal", end));
     }
-    let is_newer = history.0.last().is_some_and(|it| it.generation > record.announced);
-    Ok(is_newer.then_some(history))
+    Ok((is_older || record.is_older_than(&history.0)).then_some(history))
 }
 
 /// Fits `later`, a copy of the metadata, to a copy of the journal that was made between `earlier` and it: the stamps of that
@@ -153,7 +155,7 @@ impl Stamps {
             return Err(record.refusal(what, log.end()));
         }
         let last = history.last().copied().unwrap_or_default();
-        let is_restored = last.generation > record.announced;
+        let is_restored = record.is_older_than(&history);
         if is_restored {
             tracing::warn!(engine, "the metadata is older than the journal, and catches up");
             Behind::Restored.write(meta)?;
@@ -236,6 +238,11 @@ impl StampRecord {
         let is_forgotten =
             history.first().is_none_or(|it| self.confirmed.generation < it.generation);
         end < self.end || !is_forgotten && !history.iter().any(|it| it.covers(self.confirmed))
+    }
+
+    /// Whether a journal with these last stamps has one that this record has not announced.
+    fn is_older_than(&self, history: &[Stamp]) -> bool {
+        history.last().is_some_and(|it| it.generation > self.announced)
     }
 
     /// The error for a journal that lacks the confirmed stamp, and whose log 0 ends at `end`.
