@@ -122,12 +122,13 @@ def delivered_until(value, partition):
     """Publishes `value`, and reads the subscription up to it. The partition may be moving, which only a real client follows."""
     client, topic = pulsar_client(NODE), f"events-partition-{partition}"
     client.create_producer(topic).send(value.encode())
-    subscriber, values = client.subscribe(topic, "s", initial_position=pulsar.InitialPosition.Earliest), []
-    while value not in values:
-        values.append(subscriber.receive(WAIT_S * 1000).data().decode())
+    subscriber, values = client.subscribe(topic, "s", initial_position=pulsar.InitialPosition.Earliest), {}
+    while value not in values.values():
+        message = subscriber.receive(WAIT_S * 1000)
+        # After a move, it gets again what it has not acknowledged, under the same id.
+        values[str(message.message_id())] = message.data().decode()
     client.close()
-    # After a move, it gets again what it has not acknowledged.
-    return list(dict.fromkeys(values))
+    return list(values.values())
 
 
 def replicate():
