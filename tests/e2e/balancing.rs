@@ -195,7 +195,7 @@ fn a_new_node_takes_load_and_a_decommissioned_one_leaves_nothing() {
 }
 
 #[test]
-#[ignore = "ci: s3"]
+#[ignore = "ci: s3, nightly"]
 fn records_in_a_bucket_stay_there_when_their_node_is_removed() {
     let objects = S3Server::start();
     let node =

@@ -90,7 +90,7 @@ fn commands_move_shards_and_health_names_what_is_missing() {
 
 /// All start at once, as in the README. The disk of one fills to its last byte.
 #[test]
-#[ignore = "ci: root, alone"]
+#[ignore = "ci: root, alone, nightly"]
 fn a_full_disk_of_one_node_loses_nothing() {
     let mut nodes = Server::builder().members(3, |_, node| node);
     let data = nodes[2].data().expect("it has a directory");

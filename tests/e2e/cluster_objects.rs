@@ -110,7 +110,7 @@ fn run_round(round: u32, url: &str, prepare: impl Fn(&Path)) -> Cluster {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn a_cluster_is_restored_from_its_bucket_twice() {
     let home = tempfile::tempdir().unwrap();
     let url = format!("file://{}/objects", home.path().display());
@@ -195,7 +195,7 @@ fn a_node_with_another_bucket_uploads_nothing_and_leads_no_shard() {
 }
 
 #[test]
-#[ignore = "ci: s3"]
+#[ignore = "ci: s3, nightly"]
 fn a_node_that_alone_lacks_the_bucket_hands_its_shards_over() {
     let objects = S3Server::start();
     let way = Proxy::start(objects.address());

@@ -238,7 +238,7 @@ fn change_record(path: &Path, byte: u8) -> usize {
 }
 
 #[test]
-#[ignore = "ci: bookkeeper, s3"]
+#[ignore = "ci: bookkeeper, s3, nightly"]
 fn ledgers_are_verified() {
     let objects = S3Server::start();
     let mut bookies = Bookies::start(3);

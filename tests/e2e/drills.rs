@@ -164,7 +164,7 @@ fn a_firewall_cuts_a_node_off() {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn a_node_comes_back_after_its_replicas_were_given_up() {
     let mut nodes = node().flags(["--cluster-replace-after=2s"]).cluster(4);
     await_whole(&nodes);

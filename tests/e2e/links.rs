@@ -278,7 +278,7 @@ fn other_registries_are_read_completely() {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn a_site_is_lost_and_comes_back() {
     run("lost_site", Sites::of([("east", three(node())), ("west", three(node()))]));
 }

@@ -429,7 +429,7 @@ fn without_local_journals_a_restore_is_declared_and_loses_nothing() {
 
 /// Two cells of the nightly tests, for each change.
 #[test]
-#[ignore = "ci: etcd"]
+#[ignore = "ci: etcd, nightly"]
 fn a_cluster_catches_up_and_refuses_its_copy() {
     play(&|| Nodes::new(Shape::Etcd), (Part::Etcd, Mishap::Older, Time::BeforeStart));
     play(&|| Nodes::new(Shape::Raft), (Part::Bucket, Mishap::Twin, Time::WhileRunning));

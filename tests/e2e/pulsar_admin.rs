@@ -51,7 +51,7 @@ fn one_node_is_administered() {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn three_nodes_are_administered_at_one() {
     let secret = NamedTempFile::new().unwrap();
     let mut nodes = node(&secret).cluster(3);

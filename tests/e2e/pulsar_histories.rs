@@ -22,7 +22,7 @@ fn fixed_histories_agree_with_the_model_and_planted_faults_are_found() {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn fixed_histories_agree_with_the_model_through_failovers() {
     Histories { nodes: 3, seed: 101, times: 16 }.play(&FLAGS, &["mixed"]);
 }

@@ -46,7 +46,7 @@ use kinds::{BOOKIE_KINDS, BookieFault, Condition, Fault, KINDS, Kind, parse_faul
 use mover::Mover;
 use nodes::Supervisor;
 
-const DURATION_IN_CI: Duration = Duration::from_secs(30);
+const SHORT_DURATION: Duration = Duration::from_secs(30);
 /// With conditions, the disks and the retention suffice for so long.
 const DURATION_MAX: Duration = Duration::from_secs(4 * 3600);
 /// The kinds of faults that Apache Kafka gets too.
@@ -63,7 +63,7 @@ const AGE_MS: std::ops::Range<u64> = 1_000..8_000;
 const POLL_EVERY: Duration = Duration::from_millis(200);
 
 #[test]
-#[ignore = "ci: root, java, pulsar, alone"]
+#[ignore = "ci: root, java, pulsar, alone, nightly"]
 fn a_cluster_outlasts_a_few_faults() {
     let test = "random_faults::a_cluster_outlasts_a_few_faults";
     reproduce(test);
@@ -71,7 +71,7 @@ fn a_cluster_outlasts_a_few_faults() {
     let mut faults = KINDS.map(|(_, kind)| Fault { kind, second: None }).to_vec();
     // One of these would take the whole time.
     faults.retain(|fault| !fault.kind.is_condition());
-    run(test, setup, &faults, End::After(DURATION_IN_CI));
+    run(test, setup, &faults, End::After(SHORT_DURATION));
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn a_bucket_holds_up_no_other_topic_of_a_connection() {
 }
 
 #[test]
-#[ignore = "ci: s3"]
+#[ignore = "ci: s3, nightly"]
 fn a_bucket_holds_up_no_handover() {
     let objects = S3Server::start();
     let mut nodes = Server::builder().objects(&objects).cluster(3);

@@ -118,7 +118,7 @@ fn every_protocol_leaves_nothing_on_one_node() {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn every_protocol_leaves_nothing_on_three_nodes_although_one_is_killed() {
     let mut nodes = three();
     run(&nodes[0], "bystander");

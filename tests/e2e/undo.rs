@@ -36,7 +36,7 @@ fn readers_go_on_after_a_deletion_a_kill_and_a_restore() {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn readers_go_on_in_an_object_profile_too() {
     let bucket = tempfile::tempdir().expect("a directory can be made");
     let url = format!("--objects=file://{}", bucket.path().display());

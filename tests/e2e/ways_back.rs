@@ -152,7 +152,7 @@ fn abort_orphan(node: &Server, topic: &str) {
 }
 
 #[test]
-#[ignore = "ci: java"]
+#[ignore = "ci: java, nightly"]
 fn a_shard_that_lost_two_of_its_three_nodes_goes_on_by_force() {
     let java = match Java::find() {
         Ok(java) => java,

@@ -38,7 +38,7 @@ fn start(more: &[&str]) -> Cluster {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn no_record_crosses_racks() {
     let objects = tempfile::tempdir().unwrap();
     let url = format!("--objects=file://{}", objects.path().display());

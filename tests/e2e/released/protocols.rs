@@ -166,7 +166,7 @@ fn cluster(release: &str) {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn a_cluster_of_the_last_release_opens_whole() {
     cluster(RELEASES[RELEASES.len() - 1]);
 }

@@ -42,7 +42,7 @@ fn offsets(api: &Api, path: &str, from: &str) -> Vec<u64> {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn each_is_read_once_at_any_node_and_the_costliest_is_a_bad_row() {
     let lake = tempfile::tempdir().unwrap();
     let flags = ["--node-memory=128MiB", &format!("--table-location={}", lake.path().display())];

@@ -25,7 +25,7 @@ fn names(nodes: &[Api], query: &str) -> Vec<String> {
 }
 
 #[test]
-#[ignore = "ci: slow"]
+#[ignore = "ci: nightly"]
 fn the_metrics_keep_all_that_lag_and_the_pages_have_each_group_once() {
     let mut scene = Scene::start(&[("wide", PARTITIONS)], false);
     scene.step(&format!("produce wide {PARTITIONS} 1"));

@@ -5,7 +5,7 @@ use thetis_e2e::wait::eventually;
 use crate::api::readers::{Scene, assert_refused};
 
 #[test]
-#[ignore = "ci: browser"]
+#[ignore = "ci: browser, nightly"]
 fn the_member_and_the_transaction_that_others_wait_for_are_named() {
     let topics = [("payments", 1), ("refunds", 2), ("orders", 3), ("jobs", 1), ("mails", 1)];
     let mut scene = Scene::start(&topics, false);
