@@ -16,7 +16,7 @@ use std::thread;
 
 use anyhow::{Context as _, Result, ensure};
 
-use crate::compile::{self, BENCH, DEV, SIMULATION, TestBinary};
+use crate::compile::{self, BENCH, SIMULATION, TestBinary};
 use crate::needs::{self, Need};
 use crate::report::Report;
 use crate::runner::{self, Test};
@@ -98,7 +98,7 @@ impl Run<'_> {
             self.report.check("size", || size::check(self.repository));
         }
         // Before the tests: building those puts the server that is not static back into its place.
-        let build = || compile::static_server(self.repository, DEV);
+        let build = || compile::server_of_stages(self.repository);
         let server =
             self.starts_servers().then(|| self.report.step("build server", build)).flatten();
         let binaries = self.build_tests().unwrap_or_default();

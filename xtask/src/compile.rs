@@ -165,6 +165,14 @@ pub(crate) fn static_server(repository: &Path, usual_profile: &str) -> Result<Pa
     static_server_with(command::cargo(repository), repository, usual_profile)
 }
 
+/// The static server for the end-to-end tests of a stage. Unoptimised, Raft took a third of their CPU time, which is several times
+/// what its build costs. The profile `dev` cannot have this, because it would slow every first build.
+pub(crate) fn server_of_stages(repository: &Path) -> Result<PathBuf> {
+    let mut cargo = command::cargo(repository);
+    cargo.arg("--config=profile.dev.package.thetis-raft.opt-level='s'");
+    static_server_with(cargo, repository, DEV)
+}
+
 /// [`static_server`] with the caller's environment for `cargo`.
 pub(crate) fn static_server_with(
     mut cargo: Command,

@@ -119,11 +119,11 @@ pub(crate) fn run(tests: &[&Test<'_>], server: Option<&Path>, report: &Report) -
     together.sort_by_key(|test| (test.needs.is_empty(), !test.is_end_to_end()));
     let queue = Mutex::new(VecDeque::from(together));
     let first = || lock(&queue).pop_front();
-    // End-to-end tests mostly wait. As long as some are left, short tests from the other end use the processors.
+    // End-to-end tests mostly wait, and so do many others. Short tests from the other end use the processors meanwhile.
     let last = || {
-        let mut queue = lock(&queue);
-        let has_room = queue.front()?.is_end_to_end() && queue.back()?.needs.is_empty();
-        if has_room { queue.pop_back_if(|test| !test.is_end_to_end()) } else { None }
+        lock(&queue).pop_back_if(|test| {
+            test.needs.is_empty() && !test.is_end_to_end() && test.binary.package != SIMULATION
+        })
     };
     // The stage `e2e` has no short tests, and would leave the processors idle.
     let first_of_ci = || {
