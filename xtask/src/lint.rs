@@ -138,6 +138,8 @@ fn java(repository: &Path) -> Result<()> {
     let classes = compile::target_directory(repository)?.join("java-lint");
     for (directory, jars) in JAVA_CLIENTS {
         let mut javac = Command::new("javac");
+        // It ends before the optimising compiler could pay off.
+        javac.arg("-J-XX:TieredStopAtLevel=1");
         javac.args([JAVA_WARNINGS, "-Werror", "-proc:none", "-cp", jars, "-d"]).arg(&classes);
         javac.args(sources(&repository.join(directory), "java")?);
         command::run(javac.current_dir(repository))?;

@@ -19,6 +19,7 @@ import websocket
 from confluent_kafka import Consumer, Producer, ShareConsumer
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
 
+from direct_http import direct
 from pulsar_wire import PATIENCE_S
 
 TOPIC, COPIES = "messages", "copies"
@@ -67,7 +68,7 @@ class Clients:
         url = f"http://{self.nodes[node].admin}/api/v1/topics/{TOPIC}/{path}"
         data = body and json.dumps(body).encode()
         request = urllib.request.Request(url, data, {"Content-Type": "application/json"})
-        return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request)
+        return direct.open(request)
 
     def ask(self, text: Text, request: str) -> str:
         """On a busy machine a node may also be unavailable for other reasons than a move."""

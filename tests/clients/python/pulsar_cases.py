@@ -12,13 +12,13 @@ import queue
 import sys
 import threading
 import time
-import urllib.request
 from functools import partial
 
 import confluent_kafka
 import pulsar
 
 import pulsar_wire as wire
+from direct_http import direct
 from pulsar_wire import KEY_SHARED, PATIENCE_S, SHARED, outcome
 
 AUTHENTICATION, QUOTA_EXCEEDED, INVALID_STATUS, NOT_ALLOWED, CONFLICT, NOT_FOUND = 3, 8, 21, 22, 23, 24
@@ -387,7 +387,7 @@ def any_node():
     done("POST", "wide/subscription/s/skip/1")
     for topic in topics:
         peek = f"http://{http}/admin/v2/persistent/public/default/{topic}/subscription/s/position/1"
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(peek, timeout=PATIENCE_S) as response:
+        with direct.open(peek, timeout=PATIENCE_S) as response:
             same(response.headers["X-Pulsar-partition-key"], "Zoë")
     same([done("GET", f"{it}/subscription/s/position/1") for it in topics], [b"b"] * 6)
     same(done("GET", "wide/partitioned-stats")["subscriptions"]["s"]["msgBacklog"], 12)

@@ -20,6 +20,7 @@ import pulsar
 import websocket
 
 import pulsar_wire as wire
+from direct_http import direct
 from pulsar_wire import PATIENCE_S
 
 case, address, http, kafka, *more = sys.argv[1:]
@@ -454,7 +455,7 @@ def cluster():
         url = f"http://{http}/lookup/v2/topic/persistent/public/default/t-partition-{index}"
         request = urllib.request.Request(url, headers={"Authorization": f"Bearer {root}"})
         try:
-            with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=PATIENCE_S) as it:
+            with direct.open(request, timeout=PATIENCE_S) as it:
                 return json.load(it)["brokerUrl"].removeprefix("pulsar://")
         except urllib.error.HTTPError as error:
             assert is_retryable(error.code), error

@@ -12,6 +12,8 @@ import time
 import urllib.error
 import urllib.request
 
+from direct_http import direct
+
 PATIENCE_S = 60
 
 CONNECT, CONNECTED, SUBSCRIBE, PRODUCER, SEND, RECEIPT, SEND_ERROR, MESSAGE, ACK, FLOW, UNSUBSCRIBE, SUCCESS, ERROR = (
@@ -94,7 +96,7 @@ def admin(address, method, path, body=None, token=None):
     if token:
         request.add_header("Authorization", f"Bearer {token}")
     try:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=PATIENCE_S) as answer:
+        with direct.open(request, timeout=PATIENCE_S) as answer:
             data, is_json = answer.read() or None, answer.headers.get_content_subtype() == "json"
             return answer.status, json.loads(data) if data and is_json else data
     except urllib.error.HTTPError as error:

@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pulsar
 
+from direct_http import direct
 from programs.kafka import Kafka
 from programs.process import REPOSITORY, Process
 from programs.waiting import PATIENCE_S, eventually
@@ -27,7 +28,7 @@ def http(method, url, body=None, headers=None):
     data = None if body is None else json.dumps(body).encode()
     request = urllib.request.Request(url, data, {"Content-Type": "application/json"} | (headers or {}), method=method)
     try:
-        response = urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=PATIENCE_S)
+        response = direct.open(request, timeout=PATIENCE_S)
     except urllib.error.HTTPError as error:
         response = error
     text = response.read().decode()

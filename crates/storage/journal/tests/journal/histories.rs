@@ -77,10 +77,10 @@ fn options(dice: &mut Dice) -> Options {
         flushes_in_flight_max: usize::try_from(1 + dice.below(3)).unwrap(),
         tail_cache_bytes: [0, 64 << 10, 8 << 20][usize::try_from(dice.below(3)).unwrap()],
         io: if dice.below(4) == 0 { IoChoice::Buffered } else { IoChoice::Auto },
-        // Never refused for being behind; waited for now and then.
+        // Appends wait for the disk now and then.
         unflushed_bytes_max: [8 << 10, 1 << 30][usize::try_from(dice.below(2)).unwrap()],
-        // If the disk crashes while too many files lack their footer, an append waits for all of it.
-        behind_wait_max: Duration::from_secs(60),
+        // If the disk crashes while too many files lack their footer, an append waits for all of it. A refusal ends the life.
+        behind_wait_max: Duration::from_secs(5),
     }
 }
 
