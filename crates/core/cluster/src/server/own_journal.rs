@@ -70,10 +70,9 @@ impl OwnJournalCheck<'_> {
         if !differing.is_empty() {
             return Err(Refusal::failed(format!(
                 "the metadata does not confirm the journal of node {}, which has another past than those of the nodes {differing:?}. \
-                 Nothing was changed. Stop each node whose directory is from a clone of the cluster or out of date, move \
-                 journal-{} away, and start it. If too few replicas remain, run `thetis cluster elect --force`",
+                 Nothing was changed. Stop each node whose directory of this shard is from a clone of the cluster or out of date, move \
+                 that directory away, and start it. If too few replicas remain, run `thetis cluster elect --force`",
                 self.local().me,
-                self.shard.0,
             )));
         }
         let are_too_few = silent >= fences_needed(self.replicas.len()) && !is_declared;
